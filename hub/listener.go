@@ -262,10 +262,7 @@ func (l *listener) close(ctx context.Context) error {
 
 // linkConfig returns the settings of the listener for edges. c.Edges must not be nil.
 func linkConfig(c *config.Config, b *broker.Server) link.HubConfig {
-	port := c.Edges.Port
-	if port < 0 {
-		port = 0 // the system chooses the port
-	}
+	port := max(c.Edges.Port, 0) // with 0 the system chooses the port
 	lc := link.HubConfig{
 		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),
 		Name:   b.Name(),

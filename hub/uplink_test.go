@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"petiole/hub/fleet/commands/planning"
-	"petiole/hub/fleet/registry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"
@@ -43,7 +42,7 @@ func TestBothProgramsInOneProcess(t *testing.T) {
 		return cfg, err
 	})
 
-	invite := &planning.InviteRequest{Name: "shop", Valid: time.Hour, Rights: registry.Rights{Streams: []string{"SALES"}}}
+	invite := &planning.InviteRequest{Name: "shop", Valid: time.Hour, Streams: []string{"SALES"}}
 	token, err := uplink.ReadToken(do[*planning.InviteResponse](t, hub, invite.Command(), invite).Tokens[0].Token)
 	if err != nil {
 		t.Fatal(err)

@@ -211,7 +211,7 @@ func (cfg *Config) load() (*config.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("leaf: export %q: %w", e.Stream, err)
 		}
-		x := config.Export{Stream: e.Stream, To: e.To, ExportSettings: plan.ExportSettings{Priority: priority, Schedule: schedule}}
+		x := config.Export{Stream: e.Stream, To: e.To, Priority: priority, Schedule: schedule}
 		if e.Reduce != "" {
 			x.Reduce, err = plan.ParseRule(e.Reduce)
 		}

@@ -29,8 +29,10 @@ func invitingHub(t *testing.T) (_ *node.Node, token string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Stop() })
-	invite := planning.InviteRequest{Name: "york", Valid: time.Hour}
-	invite.Exports = []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}
+	invite := planning.InviteRequest{
+		Name: "york", Valid: time.Hour,
+		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}},
+	}
 	request, _ := json.Marshal(invite)
 	response, err := n.Command(t.Context(), invite.Command(), request)
 	if err != nil {

@@ -37,7 +37,7 @@ func (n *Node) Logins(now time.Time) (list []logins.Login) {
 
 func loginOf(r known.Record) logins.Login {
 	return logins.Login{
-		Way:    logins.Way{User: r.User, Secret: cmp.Or(r.Password, logins.Own), Type: r.Type},
+		User: r.User, Secret: cmp.Or(r.Password, logins.Own), Type: r.Type,
 		Addr:   cmp.Or(r.IP, logins.InProcess),
 		Seen:   r.Seen,
 		Probed: !r.Unprobed,
@@ -46,8 +46,8 @@ func loginOf(r known.Record) logins.Login {
 
 func recordOf(l logins.Login) known.Record {
 	r := known.Record{
-		Client:   known.Client{IP: ipOf(l.Addr), User: l.User},
-		Way:      known.Way{Type: l.Type},
+		IP: ipOf(l.Addr), User: l.User,
+		Type:     l.Type,
 		Seen:     l.Seen,
 		Unprobed: !l.Probed,
 	}

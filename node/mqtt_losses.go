@@ -14,7 +14,7 @@ import (
 func mqttEvent(l fleet.MQTTLoss) health.Condition {
 	return health.Condition{
 		Code: health.MQTTLost, Object: health.Object{Type: "cause", Name: l.Cause},
-		Occurrences: health.Occurrences{Count: l.Msgs, AtLeast: l.AtLeast, Last: fleet.Second(l.Last)},
+		Count: l.Msgs, AtLeast: l.AtLeast, Last: fleet.Second(l.Last),
 	}
 }
 

@@ -81,7 +81,7 @@ func TestMissingStoreIsUnhealthy(t *testing.T) {
 
 func TestStrandedEdges(t *testing.T) {
 	now := time.Now()
-	york := fleet.Edge{Name: "york", Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "SALES"}}}}
+	york := fleet.Edge{Name: "york", Exports: []fleet.Export{{To: "SALES"}}}
 	moved, revoked := york, york
 	moved.Account, revoked.Revoked = "SHOPS", now
 	reader := fleet.Edge{Name: "reader", Imports: []fleet.Import{{Stream: "SALES"}}}
@@ -116,8 +116,8 @@ func TestCertificatesBetweenServers(t *testing.T) {
 	for block, cfg := range map[string]*config.Config{
 		"edges":     {Edges: &config.Edges{TLS: expired}},
 		"leafnodes": {LeafNodes: config.LeafNodes{TLS: expired}},
-		"cluster":   {Cluster: &config.Cluster{Listener: config.Listener{TLS: expired}}},
-		"gateway":   {Gateway: &config.Gateway{Listener: config.Listener{TLS: expired}}},
+		"cluster":   {Cluster: &config.Cluster{TLS: expired}},
+		"gateway":   {Gateway: &config.Gateway{TLS: expired}},
 	} {
 		n.conf.Store(cfg)
 		expired.CertFile = ""

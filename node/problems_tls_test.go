@@ -76,7 +76,7 @@ func TestAuthoritiesOfConnectionsToServers(t *testing.T) {
 		"hub { tls }":       {Uplink: &config.Uplink{Authorities: ending.Authorities}},
 		"resolver_tls":      {Operator: &config.Operator{TLS: ending}},
 		"leafnodes { tls }": {LeafNodes: config.LeafNodes{TLS: ending}},
-		"cluster { tls }":   {Cluster: &config.Cluster{Listener: config.Listener{TLS: ending}}},
+		"cluster { tls }":   {Cluster: &config.Cluster{TLS: ending}},
 	} {
 		n.conf.Store(cfg)
 		wantTrouble(t, certificateProblems(n.expiries()), "ca_file of `"+block+"` expires")
@@ -84,7 +84,7 @@ func TestAuthoritiesOfConnectionsToServers(t *testing.T) {
 
 	// Each connection between hubs reads the file again.
 	ending.CAFile = writePEM(t, filepath.Join(t.TempDir(), "ca.pem"), issued(t, "next", 300))
-	n.conf.Store(&config.Config{Cluster: &config.Cluster{Listener: config.Listener{TLS: ending}}})
+	n.conf.Store(&config.Config{Cluster: &config.Cluster{TLS: ending}})
 	wantTrouble(t, certificateProblems(n.expiries()), "")
 }
 

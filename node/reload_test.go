@@ -47,15 +47,15 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 		full := func() *config.Config {
 			c := config.Default()
 			c.TLS, c.Uplink, c.Edges = &config.TLS{}, &config.Uplink{}, &config.Edges{TLS: &config.TLS{}}
-			c.Cluster = &config.Cluster{Listener: config.Listener{TLS: &config.TLS{}}}
-			c.Gateway = &config.Gateway{Listener: config.Listener{TLS: &config.TLS{}}}
+			c.Cluster = &config.Cluster{TLS: &config.TLS{}}
+			c.Gateway = &config.Gateway{TLS: &config.TLS{}}
 			c.Link.Manage, c.Link.HubAPI, c.Link.Logs = new(false), new(false), new(false)
 			c.Link.Cluster = &plan.Cluster{}
 			c.Auth.Callout = &config.Callout{}
 			c.LeafNodes = config.LeafNodes{Port: 1, TLS: &config.TLS{}}
-			c.MQTT = &config.MQTT{ClientPort: config.ClientPort{TLS: &config.TLS{}}, Logins: config.MQTTLogins{ACL: &mosquitto.ACL{}}}
+			c.MQTT = &config.MQTT{TLS: &config.TLS{}, Logins: config.MQTTLogins{ACL: &mosquitto.ACL{}}}
 			c.MQTT.Logins.Permissions = &config.Permissions{Responses: &config.Responses{}}
-			c.WebSocket = &config.WebSocket{ClientPort: config.ClientPort{TLS: &config.TLS{}}}
+			c.WebSocket = &config.WebSocket{TLS: &config.TLS{}}
 			c.Operator = &config.Operator{Resolver: &config.Resolver{}, TLS: &config.TLS{}}
 			return c
 		}

@@ -157,7 +157,7 @@ func contain(t *testing.T, role string) {
 		t.Fatal(err)
 	}
 	for _, m := range regexp.MustCompile(`(?m)^COPY (?:--from=build )?(.*) (/.*)$`).FindAllStringSubmatch(stage, -1) {
-		for _, from := range strings.Fields(m[1]) {
+		for from := range strings.FieldsSeq(m[1]) {
 			name := filepath.Base(from)
 			at := map[string]string{"petiole-" + role: "/usr/bin/" + name, "petiole-" + role + ".copyright": "/usr/share/doc/petiole-" + role + "/copyright"}[name]
 			if at == "" {

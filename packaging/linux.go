@@ -91,28 +91,26 @@ func (r *release) describe(t target, p *program, kind string) (*nfpm.Info, error
 		Name: p.name, Arch: t.packaged, Version: r.version.String(), Release: "1",
 		Section: "net", Priority: "optional", Maintainer: "Petiole <petiole@localhost>", License: "Apache-2.0",
 		Description: descriptions[p.role], MTime: r.when, DisableGlobbing: true,
-		Overridables: nfpm.Overridables{
-			Recommends: []string{"ca-certificates"},
-			RPM:        nfpm.RPM{BuildHost: "localhost"}, // the real host name would make the build unreproducible
-			Scripts: nfpm.Scripts{
-				PreInstall: own["preinst"], PostInstall: own["postinst"], PreRemove: own["prerm"], PostRemove: own["postrm"],
-			},
-			Contents: slices.Concat(installed(r.manual, doc+"/", file), installed(scripts, "", file), samples, files.Contents{
-				file(p.path, "/usr/bin/"+p.name, 0o755),
-				file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
-				file(p.copyright, doc+"/copyright", 0o644),
-				file(p.sbom, doc+"/"+p.name+".cdx.json", 0o644),
-				// Only root and the service's group may read the configuration, because it may
-				// contain passwords.
-				content(files.TypeDir, "", "/etc/petiole", "root", "petiole", 0o750),
-				// postinst copies the default where no configuration exists. A package manager would replace
-				// its own file, or ask. RPM must still know the path, or it removes an earlier package's file.
-				file(filepath.Join(r.source, "packaging", "linux", p.role+".conf"), "/usr/share/"+p.name+"/"+p.role+".conf", 0o644),
-				content(files.TypeRPMGhost, "", "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
-				content(files.TypeDir, "", store, "petiole", "petiole", 0o750),
-				content(files.TypeDir, "", store+"/"+p.role, "petiole", "petiole", 0o750),
-			}),
+		Recommends: []string{"ca-certificates"},
+		RPM:        nfpm.RPM{BuildHost: "localhost"}, // the real host name would make the build unreproducible
+		Scripts: nfpm.Scripts{
+			PreInstall: own["preinst"], PostInstall: own["postinst"], PreRemove: own["prerm"], PostRemove: own["postrm"],
 		},
+		Contents: slices.Concat(installed(r.manual, doc+"/", file), installed(scripts, "", file), samples, files.Contents{
+			file(p.path, "/usr/bin/"+p.name, 0o755),
+			file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
+			file(p.copyright, doc+"/copyright", 0o644),
+			file(p.sbom, doc+"/"+p.name+".cdx.json", 0o644),
+			// Only root and the service's group may read the configuration, because it may
+			// contain passwords.
+			content(files.TypeDir, "", "/etc/petiole", "root", "petiole", 0o750),
+			// postinst copies the default where no configuration exists. A package manager would replace
+			// its own file, or ask. RPM must still know the path, or it removes an earlier package's file.
+			file(filepath.Join(r.source, "packaging", "linux", p.role+".conf"), "/usr/share/"+p.name+"/"+p.role+".conf", 0o644),
+			content(files.TypeRPMGhost, "", "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
+			content(files.TypeDir, "", store, "petiole", "petiole", 0o750),
+			content(files.TypeDir, "", store+"/"+p.role, "petiole", "petiole", 0o750),
+		}),
 	}), nil
 }
 

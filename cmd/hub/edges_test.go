@@ -24,21 +24,19 @@ func TestTable(t *testing.T) {
 	r := report(
 		fleet.Edge{
 			Name: "store-1", Online: true, Version: "1.2", Address: "192.0.2.1:4711", RTT: 41 * time.Millisecond,
-			Exports:    []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "SALES", To: "SALES", Comes: 2, Leaves: 2}}},
-			EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: 5 << 30}},
+			Exports: []fleet.Export{{Stream: "SALES", To: "SALES", Comes: 2, Leaves: 2}},
+			Disk:    fleet.Disk{Free: 5 << 30},
 		},
 		fleet.Edge{
 			Name: "store-2", Online: true, Transport: "tcp", Version: "1.2", Address: "192.0.2.2:4711", RTT: 80 * time.Millisecond,
 			Exports: []fleet.Export{
-				{ExportReport: fleet.ExportReport{Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: 1200, WaitingBytes: 4096, Oldest: ago(time.Hour), Comes: 1, Leaves: 11, Error: "it is sealed"}},
-				{ExportReport: fleet.ExportReport{Stream: "STOCK", To: "STOCK", Error: "the hub's stream is full"}},
+				{Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: 1200, WaitingBytes: 4096, Oldest: ago(time.Hour), Comes: 1, Leaves: 11, Error: "it is sealed"},
+				{Stream: "STOCK", To: "STOCK", Error: "the hub's stream is full"},
 			},
-			EdgeReport: fleet.EdgeReport{
-				Disk:  fleet.Disk{Free: 1 << 30},
-				Clock: 3 * time.Minute, Errors: []fleet.Error{{Time: ago(5 * time.Minute), Text: "the network is down"}},
-			},
+			Disk:  fleet.Disk{Free: 1 << 30},
+			Clock: 3 * time.Minute, Errors: []fleet.Error{{Time: ago(5 * time.Minute), Text: "the network is down"}},
 		},
-		fleet.Edge{Name: "store-3", Seen: ago(9 * time.Hour), Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "SALES", To: "SALES", Waiting: 7, Lost: 1000}}}, EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}}},
+		fleet.Edge{Name: "store-3", Seen: ago(9 * time.Hour), Exports: []fleet.Export{{Stream: "SALES", To: "SALES", Waiting: 7, Lost: 1000}}, Disk: fleet.Disk{Free: -1}},
 	)
 	var b strings.Builder
 	if err := writeEdges(&b, r, selection{}); err != nil {
@@ -117,7 +115,7 @@ func TestLargeTable(t *testing.T) {
 
 func TestRateHasNoExponent(t *testing.T) {
 	for rate, want := range map[float64]string{2.5: "\t2.5/s", 999.9: "\t999/s", 12345: "\t12,345/s"} {
-		if got := exportCells(time.Now(), &fleet.Edge{Online: true}, &fleet.Export{ExportReport: fleet.ExportReport{Leaves: rate}}); !strings.Contains(got, want) {
+		if got := exportCells(time.Now(), &fleet.Edge{Online: true}, &fleet.Export{Leaves: rate}); !strings.Contains(got, want) {
 			t.Errorf("%v a second: %q, want %q in it", rate, got, want)
 		}
 	}
@@ -126,8 +124,10 @@ func TestRateHasNoExponent(t *testing.T) {
 func TestSilentEdgeHidesTheErrorOfAnEarlierLink(t *testing.T) {
 	connected := then.Add(-time.Hour)
 	for after, want := range map[time.Duration]int{-time.Second: 0, time.Second: 1} {
-		e := fleet.Edge{Name: "york", Connected: connected, Seen: connected.Add(time.Minute)}
-		e.Errors = []fleet.Error{{Time: connected.Add(after), Text: "the hub is shutting down"}}
+		e := fleet.Edge{
+			Name: "york", Connected: connected, Seen: connected.Add(time.Minute),
+			Errors: []fleet.Error{{Time: connected.Add(after), Text: "the hub is shutting down"}},
+		}
 		if lines := furtherLines(then, &report(e).Edges[0]); len(lines) != want {
 			t.Errorf("an error %v after the link began: %q", after, lines)
 		}

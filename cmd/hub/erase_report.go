@@ -104,7 +104,7 @@ func (r *erasureReport) searched() bool { return r.hasText && r.action != sink.F
 
 // listEdges returns the edges with their newest reports, and the clusters that do not answer.
 func listEdges(cmd *cobra.Command, f *cli.Flags) (edges []fleet.Edge, silent []string, _ error) {
-	req := completeness.Request{Interval: completeness.Interval{Since: time.Unix(0, 0)}, Fresh: true} // the edges' answers bring their reports too
+	req := completeness.Request{Since: time.Unix(0, 0), Fresh: true} // the edges' answers bring their reports too
 	if err := askHub(cmd, f, completeness.ReportCommand, req, &completeness.Report{}); err != nil {
 		return nil, nil, err
 	}

@@ -77,7 +77,7 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 
 // replaceCommand returns `hub edges replace`.
 func replaceCommand(f *cli.Flags) *cobra.Command {
-	i := &inviteFlags{InviteRequest: planning.InviteRequest{Replace: true}}
+	i := &inviteFlags{Replace: true}
 	c := &cobra.Command{
 		Use:   "replace NAME",
 		Short: "Invite new hardware that takes the name and the rights of an edge",

@@ -47,7 +47,7 @@ func TestPageInventory(t *testing.T) {
 		s.Must("add the consumer", err)
 		_, err = js.Publish("JOBS", nil)
 		s.Must("publish", err)
-		rights := registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}}}
+		rights := registry.Rights{Imports: []plan.Import{{Stream: "JOBS"}}}
 		for name, at := range map[string]*scenario.Machine{"oslo": north[0], "rome": south} {
 			token, err := at.Invite(name, rights)
 			s.Must("invite", err)

@@ -90,7 +90,7 @@ func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *complet
 // streamPeriods returns the periods of a sink's stream. After a restore, edges may still be sending what the sink has.
 // It waits for them as long as --wait allows.
 func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *completeness.Block, v *periodView) (edgePeriods, error) {
-	atHub := reconcileFlags{Request: completeness.Request{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}}
+	atHub := reconcileFlags{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}
 	r := &completeness.Report{}
 	err := askHub(cmd, f, completeness.ReportCommand, atHub.Request, r)
 	left := o.waitLeft(v)

@@ -17,7 +17,7 @@ import (
 func hour(n int) time.Time { return time.Date(2027, 1, 1, n, 0, 0, 0, time.UTC) }
 
 func period(since, until int, state completeness.State, cause completeness.Cause, missing ...uint64) completeness.Period {
-	p := completeness.Period{Interval: completeness.Interval{Since: hour(since), Until: hour(until)}, State: state, Cause: cause}
+	p := completeness.Period{Since: hour(since), Until: hour(until), State: state, Cause: cause}
 	if len(missing) > 0 {
 		p.Missing = &missing[0]
 	}
@@ -42,7 +42,7 @@ type twoDays struct {
 
 func (d *twoDays) view() *periodView {
 	d.block.Shops = append([]completeness.Shop{{Edge: "ely", Periods: d.periods}}, d.otherShops...)
-	report := &completeness.Report{Interval: completeness.Interval{Since: hour(0), Until: hour(48)}, Blocks: []completeness.Block{d.block}}
+	report := &completeness.Report{Since: hour(0), Until: hour(48), Blocks: []completeness.Block{d.block}}
 	c := &blockCount{Count: &d.count, atHub: map[string][]completeness.Period{"ely": d.atHub}}
 	return &periodView{Report: report, zone: time.UTC, byDay: true, some: d.named, counts: counts{idOf(&d.block): c}}
 }

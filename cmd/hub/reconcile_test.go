@@ -73,20 +73,20 @@ func chainView() *periodView {
 	at := func(hour int) time.Time { return day.Add(time.Duration(hour) * time.Hour) }
 	shops := []completeness.Shop{
 		{Edge: "ely", Periods: []completeness.Period{{
-			Interval: completeness.Interval{Since: at(-2), Until: at(26)}, State: completeness.Closed, Cause: "dropped", Missing: new(uint64(12)),
-			SignOff: completeness.SignOff{By: "admin", At: at(27), Reason: `=1+1, "x";@y`},
+			Since: at(-2), Until: at(26), State: completeness.Closed, Cause: "dropped", Missing: new(uint64(12)),
+			By: "admin", At: at(27), Reason: `=1+1, "x";@y`,
 		}}},
-		{Edge: "hull", Periods: []completeness.Period{{Interval: completeness.Interval{Since: at(17)}, State: completeness.Waiting}}, Delay: completeness.Delay{Text: "no link", Since: at(18)}},
+		{Edge: "hull", Periods: []completeness.Period{{Since: at(17), State: completeness.Waiting}}, Delay: completeness.Delay{Text: "no link", Since: at(18)}},
 		{Edge: "leeds", Delay: completeness.Delay{Stuck: true}, Periods: []completeness.Period{
-			{Interval: completeness.Interval{Since: at(8), Until: at(12)}, State: completeness.Gap, Cause: completeness.Replaced},
-			{Interval: completeness.Interval{Since: at(12)}, State: completeness.Waiting},
+			{Since: at(8), Until: at(12), State: completeness.Gap, Cause: completeness.Replaced},
+			{Since: at(12), State: completeness.Waiting},
 		}},
 	}
 	for i := range 1997 {
-		shops = append(shops, completeness.Shop{Edge: fmt.Sprint("shop-", i), Periods: []completeness.Period{{Interval: completeness.Interval{Until: at(30)}, State: completeness.Complete}}})
+		shops = append(shops, completeness.Shop{Edge: fmt.Sprint("shop-", i), Periods: []completeness.Period{{Until: at(30), State: completeness.Complete}}})
 	}
 	return &periodView{zone: time.UTC, Report: &completeness.Report{
-		Time: at(30), Interval: completeness.Interval{Since: day, Until: at(24)}, Blocks: []completeness.Block{{Sink: "SALES", Table: "sales", Label: "table sales", Shops: shops}},
+		Time: at(30), Since: day, Until: at(24), Blocks: []completeness.Block{{Sink: "SALES", Table: "sales", Label: "table sales", Shops: shops}},
 	}}
 }
 
@@ -151,7 +151,7 @@ func TestReconcileExitCodes(t *testing.T) {
 
 func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
 	v := chainView()
-	closed := completeness.Period{Interval: completeness.Interval{Since: v.Since.Add(-time.Hour)}, State: completeness.Closed, Cause: completeness.ExportEnded}
+	closed := completeness.Period{Since: v.Since.Add(-time.Hour), State: completeness.Closed, Cause: completeness.ExportEnded}
 	v.Blocks = append(v.Blocks, completeness.Block{Stream: "SALSE", Shops: []completeness.Shop{{Edge: "ely", Periods: []completeness.Period{closed}}}})
 	for _, v.all = range []bool{false, true} {
 		var out strings.Builder
@@ -164,7 +164,7 @@ func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
 func TestReconcileNamesRemovedExports(t *testing.T) {
 	v := chainView()
 	ended := func(hour int) []completeness.Period {
-		return []completeness.Period{{Interval: completeness.Interval{Since: v.Since.Add(time.Duration(hour) * time.Hour)}, State: completeness.Complete, Cause: completeness.Ended}}
+		return []completeness.Period{{Since: v.Since.Add(time.Duration(hour) * time.Hour), State: completeness.Complete, Cause: completeness.Ended}}
 	}
 	v.Blocks[0].Shops = []completeness.Shop{
 		{Edge: "ely", Periods: ended(-2), Unexported: true},
@@ -184,7 +184,7 @@ func TestReconcileHasItsNotesInJSON(t *testing.T) {
 	v.Blocks[0].Shops = []completeness.Shop{{
 		Edge: "ely", Started: at(1), Undue: completeness.Interval{Since: at(2), Until: at(3)}, Unexported: true,
 		Drops:   completeness.Interval{Since: at(3), Until: at(4)},
-		Periods: []completeness.Period{{Interval: completeness.Interval{Since: at(4)}, State: completeness.Complete, Cause: completeness.Ended}},
+		Periods: []completeness.Period{{Since: at(4), State: completeness.Complete, Cause: completeness.Ended}},
 	}}
 	var out bytes.Buffer
 	var doc struct{ Notes []map[string]string }
@@ -217,7 +217,7 @@ func TestReconcileOmitsSettledDeletedStreams(t *testing.T) {
 	} {
 		v := chainView()
 		noon := v.Since.Add(12 * time.Hour)
-		periods := []completeness.Period{{Interval: completeness.Interval{Until: noon}, State: c.first}, {Interval: completeness.Interval{Since: noon}, State: completeness.Complete}}
+		periods := []completeness.Period{{Until: noon, State: c.first}, {Since: noon, State: completeness.Complete}}
 		if !c.endless {
 			periods[1].Until = v.Time
 		}

@@ -11,7 +11,7 @@ import (
 func TestListHasAllClusters(t *testing.T) {
 	shop := func(name, stale string) fleet.Report {
 		return fleet.Report{Edges: []fleet.Edge{{
-			Name: name, Verdict: fleet.Verdict{State: fleet.InStep}, Imports: []fleet.Import{{Stream: "P", Current: true, Stale: stale}},
+			Name: name, State: fleet.InStep, Imports: []fleet.Import{{Stream: "P", Current: true, Stale: stale}},
 		}}}
 	}
 	list := &overview.EdgeList{Report: shop("oslo", ""), Others: []overview.ClusterEdges{

@@ -14,11 +14,11 @@ func TestLedgers(t *testing.T) {
 	l.Lost[fleet.Dropped].Add(30, then.Add(-72*time.Hour))
 	l.Lost[fleet.EdgeReplaced].Unknown = true
 	l.Refused.Add(10, then.Add(-5*time.Minute))
-	sales := fleet.Export{ExportReport: fleet.ExportReport{Stream: "EXPORT_SALES", Subjects: []string{"pos.>"}, To: "SALES", Epoch: 1, Oldest: then}}
+	sales := fleet.Export{Stream: "EXPORT_SALES", Subjects: []string{"pos.>"}, To: "SALES", Epoch: 1, Oldest: then}
 	sales.SetLedger(l)
 	r := report(
 		fleet.Edge{Name: "shop", ID: "U1", Online: true, Exports: []fleet.Export{sales}},
-		fleet.Edge{Name: "shop", ID: "U2", Online: true, Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "OLD", To: "OLD"}}}},
+		fleet.Edge{Name: "shop", ID: "U2", Online: true, Exports: []fleet.Export{{Stream: "OLD", To: "OLD"}}},
 	)
 	r.Edges[0].Conditions[0].Text = "Advice."
 	var b strings.Builder

@@ -11,7 +11,7 @@ import (
 func TestWaitingTimeGetsACommand(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2027, 1, 5, hour, 0, 0, 0, time.UTC) }
 	shop := func(name string, since int, d completeness.Delay) completeness.Shop {
-		waits := completeness.Period{Interval: completeness.Interval{Since: at(since), Until: at(10).Add(time.Millisecond)}, State: completeness.Waiting}
+		waits := completeness.Period{Since: at(since), Until: at(10).Add(time.Millisecond), State: completeness.Waiting}
 		return completeness.Shop{Edge: name, Delay: d, Periods: []completeness.Period{waits}}
 	}
 	away := completeness.Delay{Since: at(-4)}
@@ -22,7 +22,7 @@ func TestWaitingTimeGetsACommand(t *testing.T) {
 		shop("leeds", 9, away),
 		shop("st ives", 8, away),
 	}
-	r := &completeness.Report{Interval: completeness.Interval{Since: at(0), Until: at(24)}, Blocks: []completeness.Block{{Shops: shops}, {Shops: shops}}}
+	r := &completeness.Report{Since: at(0), Until: at(24), Blocks: []completeness.Block{{Shops: shops}, {Shops: shops}}}
 	var out strings.Builder
 	for _, w := range absentWaits(r, time.UTC) {
 		w.write(&out, completeness.Request{Sink: "sales"}, "a holiday", time.UTC)

@@ -13,7 +13,7 @@ import (
 func TestTableOfASecret(t *testing.T) {
 	seen := time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
 	uses := func(user, secret string, addrs ...string) []logins.Use {
-		return []logins.Use{{Way: logins.Way{User: user, Secret: secret}, Clients: len(addrs), Addrs: addrs}}
+		return []logins.Use{{User: user, Secret: secret, Clients: len(addrs), Addrs: addrs}}
 	}
 	ofVersion07 := uses("till", "jan", "10.0.0.1", "10.0.0.2", "10.0.0.3")
 	ofVersion07[0].Clients = 5
@@ -39,9 +39,9 @@ Offline edges (1) may have other clients than at their last report: ` + "`hub ed
 }
 
 func TestUnknownSecretIsAnError(t *testing.T) {
-	usage := &logins.Usage{Uses: []logins.Use{{Way: logins.Way{User: "till", Secret: "mar"}}}, Partial: true}
+	usage := &logins.Usage{Uses: []logins.Use{{User: "till", Secret: "mar"}}, Partial: true}
 	list := &overview.EdgeList{
-		Report: fleet.Report{Secrets: []string{"jan"}, Edges: []fleet.Edge{{Logins: usage}, {}}},
+		Secrets: []string{"jan"}, Edges: []fleet.Edge{{Logins: usage}, {}},
 		Others: []overview.ClusterEdges{{Silent: "it does not answer"}, {Report: &fleet.Report{Secrets: []string{"feb", "jan"}}}},
 	}
 	for _, name := range []string{"", "own", "jan", "feb", "mar"} {

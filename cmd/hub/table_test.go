@@ -11,7 +11,7 @@ import (
 
 // A backlog that waits for its schedule does not shrink, but it will leave.
 func TestPausedExportInTheTable(t *testing.T) {
-	x := &fleet.Export{ExportReport: fleet.ExportReport{Stream: "LOGS", To: "LOGS", Waiting: 5, Comes: 1, Paused: "its schedule is 22:00-06:00"}}
+	x := &fleet.Export{Stream: "LOGS", To: "LOGS", Waiting: 5, Comes: 1, Paused: "its schedule is 22:00-06:00"}
 	if cells := exportCells(time.Now(), &fleet.Edge{Online: true}, x); !strings.Contains(cells, "\tpaused\t") {
 		t.Errorf("the cells are %q", cells)
 	}
@@ -34,7 +34,7 @@ func TestImportTableShowsWhatDevicesLack(t *testing.T) {
 func TestScreenTableGivesEqualAdviceOnce(t *testing.T) {
 	r := &fleet.Report{}
 	for _, advice := range []string{"Resend.", "Call.", "Call.", "Call.", "", "", "Call."} {
-		r.Edges = append(r.Edges, fleet.Edge{Name: "shop", Verdict: fleet.Verdict{Advice: advice}})
+		r.Edges = append(r.Edges, fleet.Edge{Name: "shop", Advice: advice})
 	}
 	var out strings.Builder
 	if err := writeScreenTable(&out, r, r.Edges); err != nil {

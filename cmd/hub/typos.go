@@ -48,7 +48,7 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 		}
 	}
 	options := r.options()
-	completed := options.Complete(registry.Rights{Plan: plan.Plan{Exports: r.exports}})
+	completed := options.Complete(registry.Rights{Exports: r.exports})
 	for i, x := range r.exports {
 		if len(completed.Exports[i].Subjects) < len(x.Subjects) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --export: %s\n", cmd.Root().Name(), plan.OmittedParent(x.Parent()))

@@ -38,7 +38,7 @@ type digestRequest struct {
 // the digests of the meta state. The error names the nodes that returned no digest. An unreplicated
 // stream has no digest.
 func (n *Node) Digests(ctx context.Context, account, name string) ([]Digest, error) {
-	return n.digests(ctx, digestRequest{StreamID: accounts.StreamID{Account: account, Name: name}})
+	return n.digests(ctx, digestRequest{Account: account, Name: name})
 }
 
 // AlignedDigests is Digests for a stream that keeps changing. It measures the stream's write rate,

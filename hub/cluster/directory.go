@@ -73,7 +73,7 @@ type nodeNames struct {
 }
 
 func newDirectory(name string, version int, onChange func()) *directory {
-	self := &peerState{contact: contact{name: name, nodeInfo: nodeInfo{Version: version, Oldest: oldestVersion}}, leads: map[multiraft.ID]leaderClaim{}}
+	self := &peerState{name: name, Version: version, Oldest: oldestVersion, leads: map[multiraft.ID]leaderClaim{}}
 	d := &directory{onChange: onChange, self: self, peers: []*peerState{self}, seq: 1, fresh: make(chan struct{})}
 	d.leaderCtx, d.cancelLeaderCtx = context.WithCancel(context.Background())
 	d.routes.Store(new(nodeNames))

@@ -66,7 +66,7 @@ func (n *Node) greet(p routes.Peer) {
 		n.history.check(p.Name, seen)
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
-	l := &peerState{contact: contact{name: p.Name, nodeInfo: g.nodeInfo, changed: time.Now()}, leads: map[multiraft.ID]leaderClaim{}, cancel: cancel}
+	l := &peerState{name: p.Name, nodeInfo: g.nodeInfo, changed: time.Now(), leads: map[multiraft.ID]leaderClaim{}, cancel: cancel}
 	n.dir.add(l, func() {
 		n.wg.Go(func() { n.poll(ctx, l) })
 		if witness {

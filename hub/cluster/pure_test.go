@@ -23,7 +23,7 @@ import (
 
 func TestFoundingObstacle(t *testing.T) {
 	node := func(name, founders string) contact {
-		return contact{name: name, nodeInfo: nodeInfo{Identity: name, Founders: strings.Fields(founders)}}
+		return contact{name: name, Identity: name, Founders: strings.Fields(founders)}
 	}
 	a, b := node("a", "a b"), node("b", "a b")
 	member, core := b, a
@@ -52,7 +52,7 @@ func TestFoundingObstacle(t *testing.T) {
 
 func TestCheckPeer(t *testing.T) {
 	own := nodeInfo{Version: 2, Oldest: 1, Identity: "own", Cluster: "x", Group: multiraft.Meta}
-	state := &meta.State{Nodes: []*meta.Node{{Profile: meta.Profile{Name: "b", Identity: "b1"}, Replica: 7}}, Removed: []string{"b0"}}
+	state := &meta.State{Nodes: []*meta.Node{{Name: "b", Identity: "b1", Replica: 7}}, Removed: []string{"b0"}}
 	for _, c := range []struct {
 		nodeInfo
 		number        multiraft.NodeID
@@ -88,7 +88,7 @@ func TestPlanIsSafe(t *testing.T) {
 		mine := meta.Replica{Node: []string{"a", "b"}[choose(2)], ID: id, Born: uint64(5 + choose(2)), Leaving: flip()}
 		s := &meta.Stream{Group: multiraft.ID(2 * choose(2)), Replicas: []meta.Replica{mine}, Blank: flip(), Settled: flip(), Founders: []multiraft.ReplicaID{id}[:choose(2)]}
 		f := &facts{
-			me: &meta.Node{Profile: meta.Profile{Name: "a"}, Replica: 7, Since: 5}, stream: s,
+			me: &meta.Node{Name: "a", Replica: 7, Since: 5}, stream: s,
 			kind: kind(choose(4)), uid: [16]byte{byte(choose(2))}, log: multiraft.ID(choose(4)), started: flip(), led: flip(), confirmed: flip(),
 		}
 		if f.log != 0 {
@@ -164,7 +164,7 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 	groups := map[multiraft.ID]multiraft.Status{7: st}
 	v := survey{state: new(meta.State), reports: map[string]report{}}
 	connect := func(node string) {
-		v.contacts, v.reports[node] = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}}), report{Groups: groups}
+		v.contacts, v.reports[node] = append(v.contacts, contact{name: node, Identity: node}), report{Groups: groups}
 	}
 	connect("a")
 	connect("b")
@@ -240,7 +240,7 @@ func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 	} {
 		v := survey{state: new(meta.State), leaders: map[accounts.StreamID]string{s.Key(): "a"}, reports: map[string]report{}}
 		for node, st := range map[string]multiraft.Status{"a": lead, "b": c.own} {
-			v.contacts = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}})
+			v.contacts = append(v.contacts, contact{name: node, Identity: node})
 			v.reports[node] = report{Groups: map[multiraft.ID]multiraft.Status{meta.FamilyOf(s.UID): st}}
 		}
 		state := v.describeStream(s).Replicas[1].State

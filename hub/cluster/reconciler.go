@@ -175,7 +175,7 @@ type observation struct {
 func (r *reconciler) observe(k accounts.StreamID) *observation {
 	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
-	s := &observation{key: k, state: state, copy: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
+	s := &observation{key: k, state: state, copy: r.get(k), me: me, stream: state.Stream(k.Account, k.Name)}
 	s.stateUsable, s.restored, s.tombstone = stateUsable, restored, s.copy.removalOrder
 	for s.tombstone = range state.TombstonesOf(r.n.o.Name, k) {
 		break

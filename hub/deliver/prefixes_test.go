@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 )
 
@@ -23,7 +22,7 @@ func TestLongerPrefixesNeedWiderPatterns(t *testing.T) {
 		var shop registry.Target
 		shop.Exports = []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}
 		shop.Exports[0].Prefix = c.prefix
-		check := &prefixCheck{Delivery: config.Delivery{Stream: "SALES"}, selections: []*selection{{written: []string{c.written}}}}
+		check := &prefixCheck{Stream: "SALES", selections: []*selection{{written: []string{c.written}}}}
 		check.readPlans([]registry.Target{shop})
 		var got []string
 		for _, w := range check.widenings[c.prefix] {

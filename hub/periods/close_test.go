@@ -12,12 +12,12 @@ import (
 func TestUnknownTimeIsClosedOnlyWithAPattern(t *testing.T) {
 	day := time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)
 	name, noon := completeness.Name{Edge: "ely"}, day.Add(12*time.Hour)
-	r := &completeness.Report{Time: day.AddDate(0, 0, 2), Interval: completeness.Interval{Since: day, Until: day.AddDate(0, 0, 1)}}
-	morning := []completeness.Closing{{Name: name, Closure: completeness.Closure{Interval: completeness.Interval{Since: day, Until: noon}, Unknown: true}}}
+	r := &completeness.Report{Time: day.AddDate(0, 0, 2), Since: day, Until: day.AddDate(0, 0, 1)}
+	morning := []completeness.Closing{{Name: name, Since: day, Until: noon, Unknown: true}}
 	for pattern, want := range map[string][]completeness.Closing{"": nil, "*": morning, "ely": morning} {
 		var c closer
 		for _, until := range []time.Time{noon, noon, {}} { // two sinks list it; endless time cannot be closed
-			c.add(name, []completeness.Period{{Interval: completeness.Interval{Until: until}, State: completeness.Unknown}}, r, pattern)
+			c.add(name, []completeness.Period{{Until: until, State: completeness.Unknown}}, r, pattern)
 		}
 		if !slices.Equal(c.closings, want) || c.Unknown != len(want) || c.Gaps != 0 {
 			t.Errorf("%q: %+v", pattern, c)
@@ -55,11 +55,13 @@ func TestHistoryHasTheSignedSpan(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2027, 1, n, 0, 0, 0, 0, time.UTC) }
 	name, signOff := completeness.Name{Stream: "SALES", Edge: "leeds"}, completeness.SignOff{At: day(9), Reason: "till roll"}
 	signed := func(since int, s completeness.SignOff) completeness.Finding {
-		return completeness.Finding{Period: completeness.Period{Interval: completeness.Interval{Since: day(since), Until: s.At}, State: completeness.Closed, SignOff: s}}
+		return completeness.Finding{Since: day(since), Until: s.At, State: completeness.Closed, SignOff: s}
 	}
-	gap := completeness.Period{Interval: completeness.Interval{Since: day(4), Until: day(5)}, State: completeness.Gap, Cause: completeness.Replaced}
-	c := closer{signOff: signOff, taken: []takenPeriod{{name, gap}}}
-	c.From = gap.Since
+	gap := completeness.Period{Since: day(4), Until: day(5), State: completeness.Gap, Cause: completeness.Replaced}
+	c := closer{
+		signOff: signOff, taken: []takenPeriod{{name, gap}},
+		From: gap.Since,
+	}
 	c.describe([]completeness.Statement{{Name: name, Findings: []completeness.Finding{signed(1, completeness.SignOff{At: day(6)}), signed(4, signOff)}}})
 	if !c.From.Equal(day(4)) || !c.Until.Equal(day(9)) {
 		t.Errorf("signed from %v to %v", c.From, c.Until)

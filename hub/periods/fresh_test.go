@@ -32,11 +32,11 @@ func TestWaitForFreshMarks(t *testing.T) {
 					if i < c.perSecond*int(time.Since(began).Seconds()) {
 						rest.Since = began
 					}
-					list[i] = completeness.Statement{Name: completeness.Name{Edge: fmt.Sprint(i)}, Pending: []completeness.Finding{{Period: rest}}, Delay: completeness.Delay{Brief: true}}
+					list[i] = completeness.Statement{Edge: fmt.Sprint(i), Pending: []completeness.Finding{{Period: rest}}, Delay: completeness.Delay{Brief: true}}
 				}
 				return completeness.Answer{Statements: map[string][]completeness.Statement{"": list}}
 			}}
-			_, err := s.report(t.Context(), completeness.Request{Interval: completeness.Interval{Until: began.Add(time.Hour)}, Fresh: true})
+			_, err := s.report(t.Context(), completeness.Request{Until: began.Add(time.Hour), Fresh: true})
 			if took := time.Since(began); err != nil || took != c.took || readings != c.readings {
 				t.Errorf("%+v: %d readings in %v (%v)", c, readings, took, err)
 			}

@@ -30,13 +30,13 @@ func agedStatement(r *rand.Rand, n int) completeness.Statement {
 		return completeness.Closure{Interval: v, SignOff: signOff, Waiting: r.IntN(8) == 0, Unknown: r.IntN(8) == 0}
 	}
 	watermark := hourOfYear(hoursOfYear - r.IntN(1+r.IntN(hoursOfYear)))
-	s := completeness.Statement{Name: completeness.Name{Stream: "SALES", Edge: "leeds"}, Watermarks: map[string]time.Time{"pc": watermark}}
-	s.Pending = []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: watermark}, State: completeness.Waiting}, Device: "pc"}}
+	s := completeness.Statement{Stream: "SALES", Edge: "leeds", Watermarks: map[string]time.Time{"pc": watermark}}
+	s.Pending = []completeness.Finding{{Since: watermark, State: completeness.Waiting, Device: "pc"}}
 	if r.IntN(3) == 0 {
 		s.Began = span().Since
 	}
 	for range r.IntN(n) {
-		f := completeness.Finding{Period: completeness.Period{Interval: span(), State: completeness.Gap, Cause: completeness.Uncounted}, Device: "old"}
+		f := completeness.Finding{Interval: span(), State: completeness.Gap, Cause: completeness.Uncounted, Device: "old"}
 		f.Found = f.Until
 		list := &s.Findings
 		switch r.IntN(12) {

@@ -29,7 +29,7 @@ func (r *Reader) listSuspects(context.Context, any) ([]completeness.Omission, er
 	list := l.Impact.Typos()
 	for _, m := range l.Registry.Strangers(l.Scope.RefusedEdges()) {
 		const advice = "the hub refuses it: invite it again if it is yours, as after a restore, or else run `hub edges forget` with its name"
-		list = append(list, completeness.Omission{Name: completeness.Name{Edge: m.Name}, Cause: completeness.UnknownEdge, Advice: advice})
+		list = append(list, completeness.Omission{Edge: m.Name, Cause: completeness.UnknownEdge, Advice: advice})
 	}
 	return list, nil
 }

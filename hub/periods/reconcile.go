@@ -218,7 +218,7 @@ func completeShops(written, atHub []completeness.Shop, within completeness.Inter
 	for _, hub := range atHub {
 		s, known := byName[hub.Edge]
 		if !known {
-			s = completeness.Shop{Edge: hub.Edge, Periods: []completeness.Period{{Interval: completeness.Interval{Since: within.Since}, State: completeness.Waiting}}}
+			s = completeness.Shop{Edge: hub.Edge, Periods: []completeness.Period{{Since: within.Since, State: completeness.Waiting}}}
 		}
 		s.Site, s.Unexported = hub.Site, hub.Unexported
 		s.Started, s.Undue, s.Drops = hub.Started, hub.Undue, hub.Drops

@@ -64,7 +64,7 @@ func (c *Config) accounts(d *decoder, v value, accepts string) {
 			d.fail(v, fmt.Sprintf("account %q appears twice", name), "", "keep one of them")
 		default:
 			there[name] = true
-			c.Accounts = append(c.Accounts, Account{Account: accounts.Account{Name: name}})
+			c.Accounts = append(c.Accounts, Account{Name: name})
 			return &c.Accounts[len(c.Accounts)-1]
 		}
 		return nil

@@ -139,7 +139,7 @@ var clusterIgnored = map[string]string{
 
 // cluster decodes the cluster block.
 func (c *Config) cluster(d *decoder, v value, _ string) {
-	cl := &Cluster{Listener: Listener{Host: AllAddresses, Port: DefaultClusterPort}}
+	cl := &Cluster{Host: AllAddresses, Port: DefaultClusterPort}
 	d.block(v, slices.Concat([]key{
 		{names: []string{"name"}, accepts: "a name without blanks", set: nameKey(&cl.Name)},
 		{names: []string{"routes"}, accepts: routesAccepted, hidden: true, set: routesKey(&cl.Routes, DefaultClusterPort)},

@@ -25,7 +25,7 @@ func TestClusterFlags(t *testing.T) {
 		{"cluster_advertise", "x:2", "{ {h 1 x:2 u p <nil>} [{old:1  }] [] false}"},
 		{"no_advertise", "true", "{ {h 1  u p <nil>} [{old:1  }] [] true}"},
 	} {
-		c := &Config{Cluster: &Cluster{Listener: Listener{Host: "h", Port: 1, User: "u", Password: "p"}, Routes: []Route{{Addr: "old:1"}}}}
+		c := &Config{Cluster: &Cluster{Host: "h", Port: 1, User: "u", Password: "p", Routes: []Route{{Addr: "old:1"}}}}
 		var err error
 		for _, f := range ClusterFlags {
 			if f.Name == tc.flag {

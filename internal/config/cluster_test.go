@@ -20,8 +20,8 @@ cluster {
 	}
 	want := &Cluster{
 		Name: "north", Nodes: []string{"n1", "n2", "n3"},
-		Listener: Listener{Host: "10.0.0.1", Port: 6300, Advertise: "n1.example:6300", User: "route", Password: "s3cret"},
-		Routes:   []Route{{"n1:6300", "route", "s3cret"}, {"n2:6222", "", ""}, {"n3:6222", "", ""}},
+		Host: "10.0.0.1", Port: 6300, Advertise: "n1.example:6300", User: "route", Password: "s3cret",
+		Routes: []Route{{"n1:6300", "route", "s3cret"}, {"n2:6222", "", ""}, {"n3:6222", "", ""}},
 	}
 	if !reflect.DeepEqual(cfg.Cluster, want) {
 		t.Errorf("%+v, want %+v", cfg.Cluster, want)
@@ -85,8 +85,8 @@ gateway {
 	}
 	want := &Gateway{
 		Name: "east", RejectUnknown: true,
-		Listener: Listener{Host: AllAddresses, Port: 7333, Advertise: "e1.example:7333", User: "gw", Password: "s3cret"},
-		Remotes:  []RemoteGateway{{Name: "west", Routes: []Route{{"w1:7444", "u", "p"}, {"w2:7222", "", ""}}}},
+		Host: AllAddresses, Port: 7333, Advertise: "e1.example:7333", User: "gw", Password: "s3cret",
+		Remotes: []RemoteGateway{{Name: "west", Routes: []Route{{"w1:7444", "u", "p"}, {"w2:7222", "", ""}}}},
 	}
 	if !reflect.DeepEqual(cfg.Gateway, want) {
 		t.Errorf("%+v, want %+v", cfg.Gateway, want)

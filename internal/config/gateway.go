@@ -31,7 +31,7 @@ const gatewayURLsAccepted = `"host:port" or "nats://` + secret.ExampleLogin + `h
 
 // gateway decodes the gateway block.
 func (c *Config) gateway(d *decoder, v value, _ string) {
-	g := &Gateway{Listener: Listener{Host: AllAddresses, Port: DefaultGatewayPort}}
+	g := &Gateway{Host: AllAddresses, Port: DefaultGatewayPort}
 	d.block(v, append([]key{
 		{names: []string{"name"}, accepts: "a name without blanks", set: nameKey(&g.Name)},
 		{names: []string{"gateways"}, accepts: "a list of { name, urls, tls }", set: func(d *decoder, v value, accepts string) {

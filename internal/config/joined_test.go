@@ -7,7 +7,6 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
-	"petiole/internal/fleet/plan"
 )
 
 func TestJoined(t *testing.T) {
@@ -54,8 +53,8 @@ func TestJoinMerges(t *testing.T) {
 		x.To, x.Subjects = to, strings.Fields(subjects)
 		return x
 	}
-	plain, shop := config.Export{}, config.Export{ExportSettings: plan.ExportSettings{Prefix: "shop", Origin: true, Keep: "30d"}}
-	drops := config.Export{ExportSettings: plan.ExportSettings{OnFull: "drop_oldest"}}
+	plain, shop := config.Export{}, config.Export{Prefix: "shop", Origin: true, Keep: "30d"}
+	drops := config.Export{OnFull: "drop_oldest"}
 	for name, c := range map[string]struct {
 		invited, own, want list
 		warns              string
@@ -65,7 +64,7 @@ func TestJoinMerges(t *testing.T) {
 		"wider":         {list{by("S", "pos.1", shop)}, list{by("S", "pos.>", plain)}, list{by("S", "pos.>", shop)}, ""},
 		"other options": {list{by("S", "a", plain)}, list{by("S", "a", drops)}, list{by("S", "a", drops)}, ""},
 		"another prefix": {
-			list{by("S", "a", shop)}, list{by("S", "b", config.Export{ExportSettings: plan.ExportSettings{Prefix: "mine"}})}, list{by("S", "a b", shop)}, `different prefix; "shop" applies`,
+			list{by("S", "a", shop)}, list{by("S", "b", config.Export{Prefix: "mine"})}, list{by("S", "a b", shop)}, `different prefix; "shop" applies`,
 		},
 		"only the configuration drops": {list{by("S", "a", plain)}, list{by("S", "b", drops)}, list{by("S", "a b", plain)}, "different on_full"},
 		"only the invitation drops":    {list{by("S", "a", drops)}, list{by("S", "b", plain)}, list{by("S", "a b", plain)}, "different on_full"},
@@ -76,9 +75,9 @@ func TestJoinMerges(t *testing.T) {
 			list{by("S", "*.a b", shop)}, list{by("S", "a.*", plain)}, list{by("S", "b a.*", shop)}, `export of "*.a" to "S" is off`,
 		},
 		"a whole stream": {
-			list{{Stream: "A", To: "S", ExportSettings: plan.ExportSettings{Prefix: "shop"}}},
-			list{{Stream: "A", To: "S", ExportSettings: plan.ExportSettings{OnFull: "reject"}}},
-			list{{Stream: "A", To: "S", ExportSettings: plan.ExportSettings{Prefix: "shop", OnFull: "reject"}}},
+			list{{Stream: "A", To: "S", Prefix: "shop"}},
+			list{{Stream: "A", To: "S", OnFull: "reject"}},
+			list{{Stream: "A", To: "S", Prefix: "shop", OnFull: "reject"}},
 			"",
 		},
 	} {

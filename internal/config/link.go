@@ -21,8 +21,8 @@ const (
 // link between an edge and its hub.
 func linkKeys(c *Config) []key {
 	return []key{
-		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: c.live, only: only(Edge)},
-		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: c.imports, only: only(Edge)},
+		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: c.live, only: new(Edge)},
+		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: c.imports, only: new(Edge)},
 		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api, rate, monthly, linger, carrier, proxy, logs, upgrades }", set: c.link},
 	}
 }

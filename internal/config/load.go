@@ -79,8 +79,6 @@ func loadText(path string, text []byte, p Program, with []func(*Config)) (*Confi
 	return cfg, nil
 }
 
-func only(p Program) *Program { return &p }
-
 // topKeys returns the keys that may appear at the top level of a configuration file.
 func topKeys(c *Config) []key {
 	keys := []key{
@@ -161,13 +159,13 @@ func topKeys(c *Config) []key {
 		{names: []string{"log_format"}, accepts: "text or json", set: enumKey(&c.Log.Format, "text", "json")},
 		{names: []string{"pid_file", "pidfile"}, accepts: "a file name", set: optional(nonEmpty(&c.PIDFile))},
 		{names: []string{"ports_file_dir"}, accepts: "a directory", set: optional(nonEmpty(&c.PortsDir))},
-		{names: []string{"hub"}, accepts: "a block { urls, user, password, nkey_seed_file, credentials, linger, tls }", set: c.uplink, only: only(Edge)},
-		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: c.exports, only: only(Edge)},
-		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: only(Hub)},
-		{names: []string{"sinks"}, accepts: "a list of " + acceptsSink, set: c.sinks, only: only(Hub)},
-		{names: []string{"deliver"}, accepts: "a list of " + acceptsDelivery, set: c.deliver, only: only(Hub)},
-		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
-		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
+		{names: []string{"hub"}, accepts: "a block { urls, user, password, nkey_seed_file, credentials, linger, tls }", set: c.uplink, only: new(Edge)},
+		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: c.exports, only: new(Edge)},
+		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: new(Hub)},
+		{names: []string{"sinks"}, accepts: "a list of " + acceptsSink, set: c.sinks, only: new(Hub)},
+		{names: []string{"deliver"}, accepts: "a list of " + acceptsDelivery, set: c.deliver, only: new(Hub)},
+		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: new(Hub)},
+		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: new(Hub)},
 		{names: []string{"feature_flags"}, accepts: "a block { js_ack_fc_v2 }", set: c.featureFlags},
 		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
 		{names: []string{"default_js_domain"}, accepts: acceptsDefaultDomains, set: func(d *decoder, v value, _ string) { d.defaultDomains = v }},
@@ -444,7 +442,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 				}
 			}},
 			{names: []string{"limits"}, accepts: "a block { max_ack_pending, max_request_batch, max_ha_assets }", set: js.Limits.decode},
-			{names: []string{"unique_tag"}, accepts: `a prefix of server tags, such as "az:"`, only: only(Hub), set: func(d *decoder, v value, accepts string) {
+			{names: []string{"unique_tag"}, accepts: `a prefix of server tags, such as "az:"`, only: new(Hub), set: func(d *decoder, v value, accepts string) {
 				nonEmpty(&js.UniqueTag)(d, v, accepts)
 				js.UniqueTag = strings.ToLower(strings.TrimSpace(js.UniqueTag))
 			}},

@@ -557,7 +557,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		// When the text is used as a stream name in a plan from the hub, it must be refused or stay
 		// one unchanged value. It must never be parsed as further keys.
-		if got, err := ParseExports([]plan.Export{{Stream: text, To: "T", ExportSettings: plan.ExportSettings{Prefix: text}}}); err == nil && (len(got) != 1 || got[0].Stream != text || got[0].Account != "") {
+		if got, err := ParseExports([]plan.Export{{Stream: text, To: "T", Prefix: text}}); err == nil && (len(got) != 1 || got[0].Stream != text || got[0].Account != "") {
 			t.Fatalf("a plan's stream %q became %+v", text, got)
 		}
 		_, _ = ParseChoices(path, []byte(text)) // must not panic

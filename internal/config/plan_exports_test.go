@@ -34,11 +34,12 @@ func TestPlanAndItsCopyAgree(t *testing.T) {
 	for range 3000 {
 		list := make([]plan.Export, 1+r.IntN(2))
 		for i := range list {
-			list[i] = plan.Export{Stream: pick("", "S"), To: pick("T", "U"), ExportSettings: plan.ExportSettings{
+			list[i] = plan.Export{
+				Stream: pick("", "S"), To: pick("T", "U"),
 				Prefix: pick("", "p"), Origin: r.IntN(2) == 0, Keep: plan.Duration(pick("", "7d", "168h", "90m")),
 				OnFull: plan.OnFull(pick("", "reject")), Outbox: r.IntN(2) == 0, Priority: plan.Priority(pick("", "low", "Normal")),
 				Schedule: plan.Schedule(pick("", "2:00-6:00")), Reduce: pick("", "", "changes", "every=60m"),
-			}}
+			}
 			if list[i].Stream != "S" {
 				list[i].Subjects = []string{pick("a.>", "b"), pick("a.b", "c")}[:r.IntN(3)]
 			}

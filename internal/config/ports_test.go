@@ -21,8 +21,8 @@ func TestWebSocket(t *testing.T) {
 		t.Fatal(err, cfg)
 	}
 	want := &WebSocket{
-		ClientPort: ClientPort{Host: "127.0.0.1", Port: 8080, NoAuthUser: "guest", AuthTimeout: time.Second / 2},
-		NoTLS:      true, Advertise: "plant.example:8080", Compression: true, TokenCookie: "t", Headers: map[string]string{"X-Plant": "7"},
+		Host: "127.0.0.1", Port: 8080, NoAuthUser: "guest", AuthTimeout: time.Second / 2,
+		NoTLS: true, Advertise: "plant.example:8080", Compression: true, TokenCookie: "t", Headers: map[string]string{"X-Plant": "7"},
 		Origins: []websocket.Origin{"https://app.example:443", "http://[::1]:81"}, HandshakeTimeout: 3 * time.Second, PingInterval: 20 * time.Second,
 	}
 	if !reflect.DeepEqual(cfg.WebSocket, want) {
@@ -40,8 +40,8 @@ func TestMQTT(t *testing.T) {
 		t.Fatal(err, cfg)
 	}
 	want := MQTT{
-		ClientPort: ClientPort{Port: 1883, User: "plc", Password: "p"},
-		AckWait:    time.Minute, MaxAckPending: 10, ReceiveMaximum: 20, MaxTopicAliases: -1, MaxKeepAlive: time.Minute, Timeout: 2 * time.Second,
+		Port: 1883, User: "plc", Password: "p",
+		AckWait: time.Minute, MaxAckPending: 10, ReceiveMaximum: 20, MaxTopicAliases: -1, MaxKeepAlive: time.Minute, Timeout: 2 * time.Second,
 		SessionExpiry: 24 * time.Hour, RejectQoS2: true, DowngradeQoS2: true,
 		MaxSessions: 30, MaxQueued: 40, MaxQueueStore: 1 << 20, MaxRetainedStore: 2 << 20, Replicas: 1,
 	}

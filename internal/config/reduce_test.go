@@ -59,15 +59,15 @@ func TestPlanMeetsOwnRule(t *testing.T) {
 		planned   plan.Export
 		refused   bool
 	}{
-		{"the same rule", own, plan.Export{Subjects: subjects("plant.>"), To: "T", ExportSettings: plan.ExportSettings{Reduce: "every=1h"}}, false},
+		{"the same rule", own, plan.Export{Subjects: subjects("plant.>"), To: "T", Reduce: "every=1h"}, false},
 		{"other subjects", own, plan.Export{Subjects: subjects("pos.>"), To: "S"}, false},
 		{"no rule", own, plan.Export{Subjects: subjects("plant.>"), To: "T"}, true},
-		{"another rule", own, plan.Export{Subjects: subjects("plant.>"), To: "T", ExportSettings: plan.ExportSettings{Reduce: "changes"}}, true},
-		{"more subjects", own, plan.Export{Subjects: subjects("pos.>"), To: "T", ExportSettings: plan.ExportSettings{Reduce: "every=1h"}}, true},
+		{"another rule", own, plan.Export{Subjects: subjects("plant.>"), To: "T", Reduce: "changes"}, true},
+		{"more subjects", own, plan.Export{Subjects: subjects("pos.>"), To: "T", Reduce: "every=1h"}, true},
 		{"another target", own, plan.Export{Subjects: subjects("plant.a"), To: "S"}, true},
 		{"the readings' stream", own, plan.Export{Stream: "RAW_T", To: "S"}, true},
-		{"a rule for a plain export", `{ stream: A, to: T }`, plan.Export{Stream: "A", To: "T", ExportSettings: plan.ExportSettings{Reduce: "changes"}}, true},
-		{"one rule too many", manyRules(16), plan.Export{Stream: "A", To: "T", ExportSettings: plan.ExportSettings{Reduce: "changes"}}, true},
+		{"a rule for a plain export", `{ stream: A, to: T }`, plan.Export{Stream: "A", To: "T", Reduce: "changes"}, true},
+		{"one rule too many", manyRules(16), plan.Export{Stream: "A", To: "T", Reduce: "changes"}, true},
 	} {
 		cfg, errOwn := loadExports(t, c.own)
 		p := &plan.Plan{Exports: []plan.Export{c.planned}}
@@ -84,7 +84,7 @@ func TestPlanMeetsOwnRule(t *testing.T) {
 }
 
 func TestRuleOfAPlan(t *testing.T) {
-	p := &plan.Plan{Exports: []plan.Export{{Stream: "A", To: "T", ExportSettings: plan.ExportSettings{Reduce: `every=1h fields="Unit Price",Größe,"$HOME"`}}}}
+	p := &plan.Plan{Exports: []plan.Export{{Stream: "A", To: "T", Reduce: `every=1h fields="Unit Price",Größe,"$HOME"`}}}
 	if exports, err := ParseExports(p.Exports); err != nil || !PlanOf(exports).Same(p) {
 		t.Errorf("the rule became %+v, %v", exports, err)
 	}

@@ -36,8 +36,8 @@ func TestExpect(t *testing.T) {
 	} {
 		r := Report{Time: noon, Edges: []Edge{{
 			Online: true, Connected: noon.Add(-2 * time.Hour), Expect: map[string]plan.Expect{c.to: c.expect},
-			Exports:    []Export{{ExportReport: ExportReport{To: "SALES", Activity: c.sales}}, {ExportReport: ExportReport{To: "LOGS", Activity: fresh}}},
-			EdgeReport: EdgeReport{Zone: c.zone},
+			Exports: []Export{{To: "SALES", Activity: c.sales}, {To: "LOGS", Activity: fresh}},
+			Zone:    c.zone,
 		}}}
 		r.Judge()
 		if e := r.Edges[0]; e.State != c.want || e.Act != (c.want == Check) {
@@ -50,7 +50,7 @@ func TestNewExportEndsNoAlarm(t *testing.T) {
 	now := time.Now()
 	r := Report{Time: now, Edges: []Edge{{
 		Online: true, Connected: now, Expect: map[string]plan.Expect{"": {Within: time.Hour}},
-		Exports: []Export{{ExportReport: ExportReport{To: "SALES", Activity: Activity{Began: now.Add(-2 * time.Hour)}}}, {ExportReport: ExportReport{To: "LOGS", Activity: Activity{Began: now}}}},
+		Exports: []Export{{To: "SALES", Began: now.Add(-2 * time.Hour)}, {To: "LOGS", Began: now}},
 	}}}
 	r.Judge()
 	if e := r.Edges[0]; e.State != Check {
@@ -69,13 +69,13 @@ func TestSharedCauses(t *testing.T) {
 		"others are there": {func(i int) Edge { return Edge{Seen: now, Online: i < 2} }, ""},
 		"one site":         {func(i int) Edge { return Edge{Name: fmt.Sprint("York / ", i), Seen: now} }, ""},
 		"one stream": {func(int) Edge {
-			return Edge{Online: true, Exports: []Export{{ExportReport: ExportReport{To: "S", Error: "it is full"}}}}
+			return Edge{Online: true, Exports: []Export{{To: "S", Error: "it is full"}}}
 		}, "exports to the hub's stream S. Each edge says: it is full. This affects 5"},
 		"one import": {func(int) Edge { return Edge{Online: true, Imports: []Import{{Stream: "S", Error: "it is missing"}}} }, "imports of the hub's stream S. Each edge says: it is missing. This affects 5"},
 		"own errors": {func(i int) Edge {
-			return Edge{Online: true, Exports: []Export{{ExportReport: ExportReport{To: "S", Error: fmt.Sprint(i)}}}}
+			return Edge{Online: true, Exports: []Export{{To: "S", Error: fmt.Sprint(i)}}}
 		}, ""},
-		"the clock": {func(int) Edge { return Edge{Online: true, EdgeReport: EdgeReport{Clock: time.Hour}} }, "at the hub: its clock is 1 h slow"},
+		"the clock": {func(int) Edge { return Edge{Online: true, Clock: time.Hour} }, "at the hub: its clock is 1 h slow"},
 	} {
 		r := Report{Time: now}
 		for i := range 5 {
@@ -92,7 +92,7 @@ func TestSharedCauses(t *testing.T) {
 func TestQuietWithoutReports(t *testing.T) {
 	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	paused := func(ago, slack time.Duration) []Export {
-		return []Export{{ExportReport: ExportReport{To: "S", Paused: "by night", Waiting: 1, Slack: slack, Activity: Activity{LastMessage: noon.Add(-ago)}}}}
+		return []Export{{To: "S", Paused: "by night", Waiting: 1, Slack: slack, LastMessage: noon.Add(-ago)}}
 	}
 	for name, c := range map[string]struct {
 		edge  Edge
@@ -101,9 +101,9 @@ func TestQuietWithoutReports(t *testing.T) {
 		"paused":                  {Edge{Exports: paused(2*time.Hour, time.Minute)}, true},
 		"paused, within slack":    {Edge{Exports: paused(65*time.Minute, 10*time.Minute)}, false},
 		"paused at an older edge": {Edge{Exports: paused(2*time.Hour, 0)}, false},
-		"live messages":           {Edge{EdgeRecord: EdgeRecord{LiveQuiet: noon.Add(-time.Minute)}}, false},
-		"no live messages":        {Edge{Connected: noon, EdgeRecord: EdgeRecord{LiveQuiet: noon.Add(-2 * time.Hour)}}, true},
-		"an older edge restarts":  {Edge{Exports: []Export{{ExportReport: ExportReport{To: "S"}, ExportRecord: ExportRecord{Watched: noon.Add(-2 * time.Hour)}}}, Connected: noon}, true},
+		"live messages":           {Edge{LiveQuiet: noon.Add(-time.Minute)}, false},
+		"no live messages":        {Edge{Connected: noon, LiveQuiet: noon.Add(-2 * time.Hour)}, true},
+		"an older edge restarts":  {Edge{Exports: []Export{{To: "S", Watched: noon.Add(-2 * time.Hour)}}, Connected: noon}, true},
 	} {
 		if c.edge.Connected.IsZero() {
 			c.edge.Connected = noon.Add(-3 * time.Hour)

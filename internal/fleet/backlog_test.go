@@ -11,7 +11,7 @@ func TestOutageHidesNoLoss(t *testing.T) {
 	var dropped, refused Ledger
 	dropped.Lost[Dropped].Add(7, now)
 	refused.Refused.Add(2, now)
-	exports := []Export{{ExportReport: ExportReport{Stream: "A"}}, {ExportReport: ExportReport{Stream: "B"}}, {ExportReport: ExportReport{Stream: "C"}}}
+	exports := []Export{{Stream: "A"}, {Stream: "B"}, {Stream: "C"}}
 	exports[0].SetLedger(dropped)
 	exports[1].SetLedger(refused)
 	for online, want := range map[bool]int{false: 2, true: 1} {

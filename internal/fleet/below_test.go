@@ -26,7 +26,7 @@ func TestBelowSumsUpEdges(t *testing.T) {
 	if b.Text() != "5 in step, 6 silent (gw-0, gw-1, gw-2, gw-3, …), 1 check (gw-7)" || b.Failing != 7 || b.Waiting != 60 || b.Lost.Msgs != 37 {
 		t.Errorf("%s: %+v", b.Text(), b)
 	}
-	if v := r.judge(&Edge{Online: true, EdgeReport: EdgeReport{Below: b}}, false, 0); v.State != Check || !v.Conditions.Failing().Has(health.EdgesBelow) {
+	if v := r.judge(&Edge{Online: true, Below: b}, false, 0); v.State != Check || !v.Conditions.Failing().Has(health.EdgesBelow) {
 		t.Errorf("the site's verdict is %+v", v)
 	}
 }

@@ -15,7 +15,7 @@ func TestBudgetJSON(t *testing.T) {
 		89: `{"monthly_bytes":100,"used_bytes":89}`,
 		90: `{"monthly_bytes":100,"used_bytes":90,"stops_bulk":true}`,
 	} {
-		if got, err := json.Marshal(&Budget{Budget: plan.Budget{Monthly: 100}, Used: used}); string(got) != want {
+		if got, err := json.Marshal(&Budget{Monthly: 100, Used: used}); string(got) != want {
 			t.Errorf("got %s (%v), want %s", got, err, want)
 		}
 	}
@@ -23,7 +23,7 @@ func TestBudgetJSON(t *testing.T) {
 
 // The advice names the place that holds the budget.
 func TestBudgetAdvice(t *testing.T) {
-	full := Budget{Budget: plan.Budget{Monthly: 100}, Used: 100}
+	full := Budget{Monthly: 100, Used: 100}
 	own := full
 	own.Own = true
 	for want, e := range map[string]Edge{
@@ -39,7 +39,7 @@ func TestBudgetAdvice(t *testing.T) {
 
 func TestLossDoesNotHideTheBudget(t *testing.T) {
 	r := Report{Time: time.Now()}
-	e := &Edge{Online: true, EdgeReport: EdgeReport{Budget: &Budget{Budget: plan.Budget{Monthly: 100}, Used: 100}, MQTTLoss: &MQTTLoss{Msgs: 1, Last: r.Time}}}
+	e := &Edge{Online: true, Budget: &Budget{Monthly: 100, Used: 100}, MQTTLoss: &MQTTLoss{Msgs: 1, Last: r.Time}}
 	if got := r.judge(e, false, 0); got.Advice != e.MQTTLoss.Advice(r.Time) || len(got.Conditions) != 2 || !strings.HasPrefix(got.Conditions[1].Text, "Raise its monthly budget") {
 		t.Errorf("the verdict is %+v", got)
 	}

@@ -31,7 +31,7 @@ func documentedAdvice(t *testing.T) *regexp.Regexp {
 func TestJudge(t *testing.T) {
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	waits := func(n uint64, since time.Duration, comes, leaves float64) []Export {
-		return []Export{{ExportReport: ExportReport{Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: n, Oldest: ago(since), Comes: comes, Leaves: leaves}}}
+		return []Export{{Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: n, Oldest: ago(since), Comes: comes, Leaves: leaves}}
 	}
 	lossy, failing, damaged := waits(9, time.Hour, 1, 2), waits(9, time.Hour, 1, 2), waits(0, 0, 1, 1)
 	lossy[0].Lost, lossy[0].Damaged, failing[0].Error = 23106, 2, "it is sealed."
@@ -45,29 +45,29 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "lossy", Online: true, Exports: lossy}, Behind, "limit for pos.>: 23,104 messages"},
 		{Edge{Name: "lost and gone", Seen: ago(2 * time.Minute), Exports: damaged}, Silent, "damage has taken 2 messages"},
 		{Edge{Name: "closed", Revoked: ago(time.Minute), Exports: waits(20, time.Hour, 0, 0)}, Revoked, "it is revoked, and 20 messages have not"},
-		{Edge{Name: "mid-shift", Revoked: ago(30 * time.Second), Exports: []Export{{ExportReport: ExportReport{To: "SUMS/raw", Ledger: &Ledger{Stored: 3, Readings: Readings{Open: 3}}}}}}, Revoked, "it is revoked, and 3 messages have not"},
+		{Edge{Name: "mid-shift", Revoked: ago(30 * time.Second), Exports: []Export{{To: "SUMS/raw", Ledger: &Ledger{Stored: 3, Readings: Readings{Open: 3}}}}}, Revoked, "it is revoked, and 3 messages have not"},
 		{Edge{Name: "stolen", Revoked: ago(time.Second), Refused: "revoked", Exports: damaged}, Revoked, "damage has taken 2 messages"},
 		{Edge{Name: "broken", Online: true, Exports: damaged}, Check, "Check its disk: damage has taken 2 messages of pos.>."},
-		{Edge{Name: "too large", Online: true, Exports: []Export{{ExportReport: ExportReport{To: "SALES", Lost: 3}, Rejected: 3}}}, Check, "SALES at the hub: it has rejected 3 messages"},
-		{Edge{Name: "full", Online: true, Exports: waits(5, 31*time.Hour, 0, 4), EdgeReport: EdgeReport{Disk: Disk{Full: true}}}, Behind, "Free space on its disk"},
-		{Edge{Name: "limited", Online: true, EdgeReport: EdgeReport{Disk: Disk{Limit: "max_file"}}}, Check, "Raise max_file there"},
+		{Edge{Name: "too large", Online: true, Exports: []Export{{To: "SALES", Lost: 3, Rejected: 3}}}, Check, "SALES at the hub: it has rejected 3 messages"},
+		{Edge{Name: "full", Online: true, Exports: waits(5, 31*time.Hour, 0, 4), Disk: Disk{Full: true}}, Behind, "Free space on its disk"},
+		{Edge{Name: "limited", Online: true, Disk: Disk{Limit: "max_file"}}, Check, "Raise max_file there"},
 		{Edge{Name: "Works / 1", Seen: ago(9 * time.Hour)}, Silent, "neighbours are in touch"},
 		{Edge{Name: "shop", Seen: ago(time.Hour)}, Silent, "Call the shop"},
 		{Edge{Name: "out", Seen: ago(time.Minute), Refused: "wrong password"}, Silent, "link to the hub: wrong password."},
 		{Edge{Name: "error", Online: true, Exports: failing}, Behind, "Look at the export to SALES: it is sealed."},
 		{Edge{Name: "slow", Online: true, Exports: waits(100, 2*time.Minute, 2, 2)}, Behind, "faster line"},
-		{Edge{Name: "new error", Online: true, Exports: []Export{{ExportReport: ExportReport{To: "SALES", Error: "denied"}}}}, Check, "SALES: denied."},
+		{Edge{Name: "new error", Online: true, Exports: []Export{{To: "SALES", Error: "denied"}}}, Check, "SALES: denied."},
 		{Edge{Name: "no domain", Online: true, DomainRefused: "it is taken"}, Check, "JetStream domain: it is taken."},
 		{Edge{Name: "no prices", Online: true, Imports: []Import{{Stream: "KV_P", Oldest: ago(time.Hour), Error: "denied"}}}, Check, "import of KV_P: denied."},
 		{Edge{Name: "no right", Online: true, Live: []Live{{Direction: "up", Subject: "a.>", Refused: "not permitted"}}}, Check, "(up a.>): not permitted."},
 		{Edge{Name: "overrun", Online: true, Live: []Live{{Dropped: 1200, DroppedLast: ago(time.Minute), DropReason: "queue full"}}}, Check, "(replies): 1,200 dropped: queue full."},
-		{Edge{Name: "early", Online: true, EdgeReport: EdgeReport{Clock: time.Hour}}, Check, "clock is 1 h ahead"},
+		{Edge{Name: "early", Online: true, Clock: time.Hour}, Check, "clock is 1 h ahead"},
 		{Edge{Name: "again", Online: true, Exports: waits(100, 3*time.Minute, 0, 0)}, Behind, "begins to catch up"},
 		{Edge{Name: "at a standstill", Online: true, Connected: ago(3 * time.Minute), Exports: waits(100, 3*time.Minute, 0, 0)}, Behind, "Check its rate"},
 		{Edge{Name: "back", Online: true, Exports: waits(120, 2*time.Minute, 1, 2)}, Behind, "in step again in 2 min"},
 		{Edge{Name: "old prices", Online: true, Imports: []Import{{Stream: "KV_P", Lacks: 9, Oldest: ago(90 * time.Second)}}}, Behind, "import of KV_P is catching up"},
 		{Edge{Name: "Fresh prices", Online: true, Imports: []Import{{Stream: "KV_P", Lacks: 9, Oldest: ago(time.Second)}}}, InStep, ""},
-		{Edge{Name: "Lost", Online: true, Exports: []Export{{ExportReport: ExportReport{To: "SALES", Lost: 3, LostLast: ago(25 * time.Hour)}}}}, InStep, ""},
+		{Edge{Name: "Lost", Online: true, Exports: []Export{{To: "SALES", Lost: 3, LostLast: ago(25 * time.Hour)}}}, InStep, ""},
 		{Edge{Name: "Works / 2", Online: true, Exports: waits(100, time.Second, 2, 2)}, InStep, ""},
 		{Edge{Name: "calm again", Online: true, Live: []Live{{Dropped: 1, DroppedLast: ago(time.Hour)}}}, InStep, ""},
 		{Edge{Name: "long closed", Revoked: ago(25 * time.Hour), Exports: waits(20, time.Hour, 0, 0)}, Revoked, ""},
@@ -95,7 +95,7 @@ func TestJudge(t *testing.T) {
 func TestClocks(t *testing.T) {
 	r := Report{Time: now}
 	for _, ahead := range []time.Duration{time.Hour, time.Hour, time.Hour + time.Second, 0} {
-		r.Edges = append(r.Edges, Edge{Name: Span(ahead), Online: true, EdgeReport: EdgeReport{Clock: ahead}})
+		r.Edges = append(r.Edges, Edge{Name: Span(ahead), Online: true, Clock: ahead})
 	}
 	r.Judge()
 	for _, e := range r.Edges {

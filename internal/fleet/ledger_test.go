@@ -39,7 +39,7 @@ func TestLossNeedsAttention(t *testing.T) {
 		} else {
 			l.Lost[c].Add(1234, now)
 		}
-		x := Export{ExportReport: ExportReport{Stream: "POS", To: "SALES"}}
+		x := Export{Stream: "POS", To: "SALES"}
 		x.SetLedger(l)
 		for after, want := range map[time.Duration]bool{23 * time.Hour: true, 24 * time.Hour: false} {
 			r := Report{Time: now.Add(after), Edges: []Edge{{Online: true, Exports: []Export{x}}}}
@@ -55,7 +55,7 @@ func TestAdviceAboutOneMessage(t *testing.T) {
 	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
 	plural := regexp.MustCompile(`messages|have|they|were`)
 	for c := range NumCauses + 1 {
-		x := Export{ExportReport: ExportReport{Ledger: &Ledger{}}}
+		x := Export{Ledger: &Ledger{}}
 		if c == NumCauses {
 			x.Ledger.Refused.Add(1, now)
 		} else {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAdviceForPartialUpdates(t *testing.T) {
-	strict, lenient := &Export{ExportReport: ExportReport{Reduce: "changes fields=a"}}, &Export{ExportReport: ExportReport{Reduce: "changes read=json fields=a"}}
+	strict, lenient := &Export{Reduce: "changes fields=a"}, &Export{Reduce: "changes read=json fields=a"}
 	for _, c := range []struct {
 		advice    string
 		namesRead bool

@@ -18,7 +18,7 @@ func TestAdviceForARulesLosses(t *testing.T) {
 		{"REDUCED_T", "T", Unexported, "Export to T again"},
 		{"RAW_T", "T/raw", EdgeRestored, "may count twice"},
 	} {
-		now, x, l := time.Now(), Export{ExportReport: ExportReport{Stream: c.stream, To: c.to}}, Ledger{}
+		now, x, l := time.Now(), Export{Stream: c.stream, To: c.to}, Ledger{}
 		l.Lost[c.cause].Add(2, now)
 		x.SetLedger(l)
 		if got := x.losses(now)[0].Text; !strings.Contains(got, c.want) {

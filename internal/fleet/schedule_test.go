@@ -26,7 +26,7 @@ func TestMissedHours(t *testing.T) {
 	} {
 		paused, oldest := c.hours.Paused(), now.Add(-c.waited)
 		r := Report{Time: now, Edges: []Edge{
-			{Name: "export", Exports: []Export{{ExportReport: ExportReport{To: "S", Waiting: 1, Oldest: oldest, Paused: paused}}}},
+			{Name: "export", Exports: []Export{{To: "S", Waiting: 1, Oldest: oldest, Paused: paused}}},
 			{Name: "import", Imports: []Import{{Stream: "S", Through: 1, Lacks: 1, Oldest: oldest, Paused: paused}}},
 			{Name: "new import", Imports: []Import{{Stream: "S", Lacks: 1, Oldest: oldest, Watched: now, Paused: paused}}},
 			{Name: "import of old messages", Imports: []Import{{Stream: "S", Lacks: 1, Oldest: oldest.AddDate(0, -1, 0), Watched: oldest, Paused: paused}}},

@@ -29,7 +29,7 @@ func TestSourcesFollowTheCalendar(t *testing.T) {
 		"a swap, learnt":          {now: onDay(8, 11, 1), swap: true, wantFail: true},
 		"a swap, three days past": {now: onDay(10, 9, 0), swap: true, wantFail: true},
 	} {
-		x := Export{ExportReport: ExportReport{To: "DATA"}}
+		x := Export{To: "DATA"}
 		x.Census = sources.Census{Learnt: 1, Expect: plan.Expect{Within: time.Hour, Open: !c.always}}
 		e := Edge{Online: true, Connected: saturday}
 		if c.swap {

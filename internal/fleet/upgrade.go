@@ -172,14 +172,15 @@ func (r *Rollout) onTrial(edge string) bool {
 
 // Summary returns a line such as "0.5.0 for store-*: stopped; 2 done, 397 waiting, 1 failed".
 func (r *Rollout) Summary() string {
-	line := fmt.Sprintf("%s for %s: %s; %d done", r.Version, r.Pattern, r.State, r.Done)
+	var line strings.Builder
+	fmt.Fprintf(&line, "%s for %s: %s; %d done", r.Version, r.Pattern, r.State, r.Done)
 	for _, count := range []struct {
 		n    int
 		what string
 	}{{r.Trying, "on trial"}, {r.Waiting, "waiting"}, {r.Failed, "failed"}, {r.Refused, "refused"}, {r.Unable, "not possible"}} {
 		if count.n > 0 {
-			line += fmt.Sprintf(", %d %s", count.n, count.what)
+			fmt.Fprintf(&line, ", %d %s", count.n, count.what)
 		}
 	}
-	return line
+	return line.String()
 }

@@ -163,8 +163,7 @@ func TestLimitsOfAccounts(t *testing.T) {
 		return err
 	}
 	code := func(err error) int {
-		var e *jetstream.APIError
-		if errors.As(err, &e) {
+		if e, ok := errors.AsType[*jetstream.APIError](err); ok {
 			return int(e.ErrorCode)
 		}
 		return 0
@@ -214,14 +213,14 @@ func startSharing(t *testing.T, bo broker.Options) (connect func(user string) (*
 	bo.Host, bo.Port = "127.0.0.1", -1
 	bo.Users = []broker.User{{Name: "A", Password: "p", Account: "A"}, {Name: "C", Password: "p", Account: "C"}}
 	bo.Accounts = []broker.AccountOptions{
-		{Account: accounts.Account{Name: "A", Exports: []accounts.Export{service("$JS.API.>"), service("$JS.ACK.>"), service("s.>"), {Subject: "push.*"}}}},
-		{Account: accounts.Account{Name: "C", Imports: []accounts.Import{
+		{Name: "A", Exports: []accounts.Export{service("$JS.API.>"), service("$JS.ACK.>"), service("s.>"), {Subject: "push.*"}}},
+		{Name: "C", Imports: []accounts.Import{
 			{Service: true, Account: "A", Subject: "$JS.API.>"},
 			{Service: true, Account: "A", Subject: "$JS.ACK.>"},
 			{Service: true, Account: "A", Subject: "s.>"},
 			{Account: "A", Subject: "push.*", To: "line.*"},
 			{Account: "A", Subject: "push.1"},
-		}}},
+		}},
 	}
 	n := startNodeOn(t, t.TempDir(), bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": {}} })
 	n.srv.EachAccount(n.e.RegisterAccount)
@@ -317,10 +316,10 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 		Host: "127.0.0.1", Port: -1,
 		Users: []broker.User{{Name: "A", Password: "p", Account: "A"}, {Name: "B", Password: "p", Account: "B"}},
 		Accounts: []broker.AccountOptions{
-			{Account: accounts.Account{Name: "A", Exports: export}},
-			{Account: accounts.Account{Name: "B", Imports: []accounts.Import{
+			{Name: "A", Exports: export},
+			{Name: "B", Imports: []accounts.Import{
 				{Service: true, Account: "A", Subject: "$JS.API.>", To: "A.API.>"}, {Service: true, Account: "A", Subject: "$JS.ACK.>"},
-			}}},
+			}},
 		},
 	}
 	n := startNodeOn(t, t.TempDir(), bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": {}, "B": {}} })

@@ -28,12 +28,12 @@ type plant struct{ *node }
 func startPlant(t *testing.T, dir string, tweak ...func(*Options)) plant {
 	t.Helper()
 	bo := broker.Options{NoListen: true, Accounts: []broker.AccountOptions{
-		{Account: accounts.Account{
+		{
 			Name: "LINE", Exports: []accounts.Export{{Subject: "s.>"}},
 			Imports: []accounts.Import{{Service: true, Account: "ARCHIVE", Subject: "s.>"}},
-		}},
-		{Account: accounts.Account{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "s.>", To: "line.>"}}}},
-		{Account: accounts.Account{Name: "ARCHIVE", Exports: []accounts.Export{{Service: true, Subject: "s.>"}}}},
+		},
+		{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "s.>", To: "line.>"}}},
+		{Name: "ARCHIVE", Exports: []accounts.Export{{Service: true, Subject: "s.>"}}},
 	}}
 	return plant{startNodeOn(t, dir, bo, append(tweak, func(o *Options) {
 		o.Accounts = map[string]AccountLimits{"LINE": {}, "OFFICE": {}, "ARCHIVE": {}}

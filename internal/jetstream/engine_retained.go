@@ -163,7 +163,7 @@ func (s *Stream) locateRetained(since mqttsession.RetainedPoint) (page mqttsessi
 
 // retainedMessage converts a stored message. It reports false if the message has expired.
 func (s *Stream) retainedMessage(m *storage.Message) (mqttsession.RetainedMessage, bool) {
-	found := mqttsession.RetainedMessage{Place: m.Seq, Stored: m.Time, Message: mqttsession.Message{Subject: m.Subject, Header: m.Header, Data: m.Data}}
+	found := mqttsession.RetainedMessage{Place: m.Seq, Stored: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data}
 	if reply, ok := wire.HeaderValue(m.Header, mqttsession.HeaderReply); ok {
 		found.Reply, found.Header = string(reply), wire.WithoutHeader(nil, m.Header, mqttsession.HeaderReply)
 	}

@@ -97,7 +97,7 @@ type losses map[*Stream]*api.StreamDamagedAdvisory
 // add notes a message. A stream's sequences must ascend.
 func (l losses) add(s *Stream, seq uint64, now time.Time, damage error) {
 	if l[s] == nil {
-		l[s] = &api.StreamDamagedAdvisory{Event: api.Event{Time: now.UTC()}, Stream: s.Name(), Reason: damage.Error()}
+		l[s] = &api.StreamDamagedAdvisory{Time: now.UTC(), Stream: s.Name(), Reason: damage.Error()}
 	}
 	report := l[s]
 	report.LostMsgs++

@@ -13,7 +13,7 @@ import (
 // A request finds a stream that is just coming back from a repair.
 func TestFoundWhileRestored(t *testing.T) {
 	d := &repair.Stream{Record: &catalog.Record{Account: "A", Name: "S"}}
-	s := &Stream{role: role{replica: &replica.Replica{ID: d.ID()}}}
+	s := &Stream{replica: &replica.Replica{ID: d.ID()}}
 	s.service.Store(&service.Service{})
 	set := newStreamSet(&repair.Offline{})
 	set.offline.Add(d)

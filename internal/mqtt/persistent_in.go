@@ -141,7 +141,7 @@ func (s *stored) publishQoS2(p *packet.Packet) error {
 		}
 		in.count++
 		w.entry = &openEntry{
-			Inbound:  mqttsession.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash},
+			Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash,
 			progress: new(progress),
 		}
 		s.batch.Opened = append(s.batch.Opened, w.entry.Inbound)

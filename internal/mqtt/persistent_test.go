@@ -91,7 +91,7 @@ func opened(id uint16, epoch, count uint64, payload string) mqttsession.Inbound 
 }
 
 func queued(id uint16, qos byte) mqttsession.Delivery {
-	return mqttsession.Delivery{Message: mqttsession.Message{Subject: "a"}, Packet: id, QoS: qos}
+	return mqttsession.Delivery{Subject: "a", Packet: id, QoS: qos}
 }
 
 func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {

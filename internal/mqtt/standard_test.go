@@ -73,7 +73,7 @@ func TestEveryStatementHasRuleOrException(t *testing.T) {
 				named[number] = true
 			}
 		}
-		for _, field := range strings.Fields(sections) {
+		for field := range strings.FieldsSeq(sections) {
 			section, count, _ := strings.Cut(field, ":")
 			n, _ := strconv.Atoi(count)
 			for i := range n {

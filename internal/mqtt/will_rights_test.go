@@ -18,10 +18,10 @@ func TestWillsOfNamelessLogins(t *testing.T) {
 		account, user string
 		want          bool
 	}{
-		"anonymous beside an nkey": {broker.Settings{Options: broker.Options{Users: nkey, MQTTLogins: apart}}, "A", "", true},
-		"anonymous, moved":         {broker.Settings{Options: broker.Options{Users: nkey, MQTTLogins: apart}}, broker.GlobalAccount, "", false},
-		"token beside anonymous":   {broker.Settings{Options: broker.Options{AuthToken: "t", MQTTLogins: apart}}, broker.GlobalAccount, "", true},
-		"nkey under a list":        {broker.Settings{Options: broker.Options{Users: nkey, MQTTLogins: &broker.MQTTLogins{ACL: acl}}}, broker.GlobalAccount, "UKEY", true},
+		"anonymous beside an nkey": {broker.Settings{Users: nkey, MQTTLogins: apart}, "A", "", true},
+		"anonymous, moved":         {broker.Settings{Users: nkey, MQTTLogins: apart}, broker.GlobalAccount, "", false},
+		"token beside anonymous":   {broker.Settings{AuthToken: "t", MQTTLogins: apart}, broker.GlobalAccount, "", true},
+		"nkey under a list":        {broker.Settings{Users: nkey, MQTTLogins: &broker.MQTTLogins{ACL: acl}}, broker.GlobalAccount, "UKEY", true},
 	} {
 		c.set.AuthRequired = true
 		if got := newLogins(c.set, nil).allowWill(c.account, willAuthor{user: c.user}, "will"); got != c.want {
@@ -31,7 +31,7 @@ func TestWillsOfNamelessLogins(t *testing.T) {
 }
 
 func TestWillsAndQueuesFindTheSameUser(t *testing.T) {
-	ws := &broker.WebSocketOptions{ListenerOptions: broker.ListenerOptions{User: "u", Password: "p"}}
+	ws := &broker.WebSocketOptions{User: "u", Password: "p"}
 	listed, others := []broker.User{{Name: "u", Password: "p"}}, []broker.User{{Name: "v", Password: "p"}}
 	only := func(kind string) []broker.User { return []broker.User{{Name: "u", ConnTypes: []string{kind}}} }
 	acl, _ := mosquitto.ParseACL([]byte("pattern #"))

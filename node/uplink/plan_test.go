@@ -40,7 +40,7 @@ func planAt(year int, more string) string {
 
 // joinWithoutPlans writes joined.conf in the format of a release that has no plans.
 func (e *plannedEdge) joinWithoutPlans() {
-	w := &invite.Welcome{Name: "shop", Exports: []invite.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "168h"}}}}
+	w := &invite.Welcome{Name: "shop", Exports: []invite.Export{{Subjects: []string{"pos.>"}, To: "SALES", Keep: "168h"}}}
 	e.write(config.JoinedFile, string(w.Config(planToken)))
 }
 

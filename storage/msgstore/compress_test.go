@@ -232,7 +232,7 @@ func TestCompressedRewrites(t *testing.T) {
 	wantSales(t, s, 1000)
 	for _, compress := range []func() bool{nil, always} {
 		dir := t.TempDir()
-		noError(t, transfer(t, s, dir, ReceiveOptions{Options: Options{Compress: compress}}, new(bytes.Buffer)))
+		noError(t, transfer(t, s, dir, ReceiveOptions{Compress: compress}, new(bytes.Buffer)))
 		replica := openFast(t, dir)
 		wantSales(t, replica, 1000)
 		if c, _ := chunkOf(t, replica, 1); c.compressed() != (compress != nil) {
@@ -354,7 +354,7 @@ func TestSnapshotAsksForRoomInTheReceiversForm(t *testing.T) {
 	sell(t, s, 5000, 5000)
 	for _, compress := range []func() bool{nil, always} {
 		var asked int64
-		err := transfer(t, s, t.TempDir(), ReceiveOptions{Options: Options{Compress: compress}, Room: func(written, more int64) error {
+		err := transfer(t, s, t.TempDir(), ReceiveOptions{Compress: compress, Room: func(written, more int64) error {
 			asked = written + more
 			return ErrPostponed
 		}}, new(bytes.Buffer))

@@ -286,7 +286,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		bytes += m.Size()
 		sum := sums[m.Subject]
 		if sum == nil {
-			sum = &subjectSum{Subject: memtable.Subject{First: m.Seq}}
+			sum = &subjectSum{First: m.Seq}
 			sums[strings.Clone(m.Subject)] = sum
 		}
 		sum.Msgs++

@@ -28,7 +28,7 @@ func TestVerifyComparesIndex(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, subject := range strings.Fields("a b b a a b") {
+		for subject := range strings.FieldsSeq("a b b a a b") {
 			if _, err := s.Append(storage.Message{Subject: subject, Time: 1}); err != nil {
 				t.Fatal(err)
 			}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"time"
 
@@ -77,8 +78,7 @@ func (l *Log) betweenWrites(fn func()) error {
 // image does the work of Image. The caller holds mu, and closes the segments after an error.
 func (l *Log) image() (list []*SegmentImage, err error) {
 	// Open the newest segment first. A running Trim removes the oldest first, so no gap can arise.
-	for i := len(l.segs) - 1; i >= 0; i-- {
-		s := l.segs[i]
+	for i, s := range slices.Backward(l.segs) {
 		f, err := l.o.FS.Open(s.path, false)
 		if errors.Is(err, fs.ErrNotExist) && i == 0 && s != l.active && s.next <= l.trimBelow {
 			break

@@ -626,7 +626,7 @@ func TestWriteWithoutRoom(t *testing.T) {
 				return err
 			})
 			rng := rand.New(rand.NewPCG(uint64(n), 1))
-			for i := 0; i < 20; i++ {
+			for range 20 {
 				data := h.data(rng, 1500)
 				lsn, err := l.Append(1, nil, data)
 				if err == nil {

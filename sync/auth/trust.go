@@ -98,7 +98,7 @@ func NewTrust(pinned string, states export.StateStore, log *slog.Logger) (*Trust
 
 // parsePins parses space-separated fingerprints.
 func parsePins(text string) (pins []pin, err error) {
-	for _, one := range strings.Fields(text) {
+	for one := range strings.FieldsSeq(text) {
 		p, err := parsePin(one)
 		if err != nil {
 			return nil, fmt.Errorf("tls: %w", err)

@@ -77,7 +77,7 @@ func allowance(monthly plan.Volume) int64 {
 // stopped returns the urgencies that the monthly budget stops, if so many more bytes are reserved.
 // A reservation stops others only if it takes the whole rest, because they may be more urgent.
 func (m *month) stopped(monthly plan.Volume, reserved int64) (s priority.Set) {
-	b := fleet.Budget{Budget: plan.Budget{Monthly: monthly}, Used: plan.Volume(m.used)}
+	b := fleet.Budget{Monthly: monthly, Used: plan.Volume(m.used)}
 	bulk := b.StopsBulk()
 	b.Used += plan.Volume(reserved)
 	if bulk || b.StopsLive() {

@@ -14,7 +14,7 @@ func (noStreams) Stream(_, _ string) (Source, bool) { return nil, false }
 // The edge itself deletes drained streams, and that must raise no alarm after a crash.
 func TestCrashDuringAClientsDeletionIsReported(t *testing.T) {
 	for _, deleting := range []bool{true, false} {
-		r := &record{Spec: Spec{To: "OUT"}, crashed: true, Streams: []*streamLedger{{balance: balance{Deleting: deleting}}}}
+		r := &record{To: "OUT", crashed: true, Streams: []*streamLedger{{Deleting: deleting}}}
 		ls := &Ledgers{sources: noStreams{}, records: []*record{r}}
 		ls.locate(time.Now())
 		v := (&Ledger{all: ls, record: r, first: true}).View()
@@ -25,12 +25,12 @@ func TestCrashDuringAClientsDeletionIsReported(t *testing.T) {
 }
 
 func TestEachUncountedLossGetsItsOwnTime(t *testing.T) {
-	r, now := &record{Spec: Spec{To: "OUT"}}, time.Now()
+	r, now := &record{To: "OUT"}, time.Now()
 	var last time.Time
 	for _, loses := range []bool{false, true, false, true} {
 		r = r.clone()
 		if r.crashed = true; loses {
-			r.Streams = append(r.Streams, &streamLedger{balance: balance{Memory: true}})
+			r.Streams = append(r.Streams, &streamLedger{Memory: true})
 		}
 		ls := &Ledgers{sources: noStreams{}, records: []*record{r}}
 		ls.locate(now)

@@ -143,7 +143,7 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 func TestLedgerKnowsWhereItsLossesWere(t *testing.T) {
 	tally := StreamTally{Taken: 11, Pending: 1, State: storage.State{First: 11, Last: 11, Msgs: 1}}
 	stored := func(n uint64) streamLedger {
-		return streamLedger{looked: n, balance: balance{Through: n, Taken: 10, Acked: 10, Synced: true, Counts: fleet.Ledger{Stored: n}}}
+		return streamLedger{looked: n, Through: n, Taken: 10, Acked: 10, Synced: true, Counts: fleet.Ledger{Stored: n}}
 	}
 	purged, restored := stored(5), stored(10)
 	purged.compare(&tally, hints{}, time.Now())
@@ -155,7 +155,7 @@ func TestLedgerKnowsWhereItsLossesWere(t *testing.T) {
 
 func TestRestoredBucketLeavesStaleKeys(t *testing.T) {
 	for to, want := range map[string]uint64{"KV_B": 3, "ARCHIVE": 0} {
-		r := record{Spec: Spec{To: to}}
+		r := record{To: to}
 		r.countDiverged(&streamLedger{Stream: "KV_B"}, &frame.Position{Through: 5, Msgs: 5}, &Decision{Action: Renew, Next: 3}, time.Now())
 		if r.Rest.Stale.Msgs != want {
 			t.Errorf("%s has %d stale keys, want %d", to, r.Rest.Stale.Msgs, want)

@@ -28,7 +28,7 @@ func TestDeletedOrSuperseded(t *testing.T) {
 		at, counted         uint64 // at is the stream's DeletedAt; counted is the DeletedAt that the ledger had saved before a crash
 		deleted, superseded uint64
 	}{{false, 10, 0, 3, 2}, {true, 10, 0, 0, 5}, {false, 0, 0, 0, 5}, {false, 10, 10, 0, 5}} {
-		l := streamLedger{balance: balance{DeletedAt: c.counted}}
+		l := streamLedger{DeletedAt: c.counted}
 		tally := StreamTally{Taken: 10, Pending: 5}
 		tally.Deleted, tally.DeletedAt = 3, c.at
 		l.compare(&tally, hints{replaces: true, bucket: c.bucket}, time.Now())
@@ -82,7 +82,7 @@ func TestResolve(t *testing.T) {
 		{"purged, then dropped", []removal{{fleet.Deleted, 10, 10}, {fleet.Dropped, 3, 13}}, 0, 8, 3, 2},
 		{"the newest deleted, then dropped", []removal{{fleet.Deleted, 1, 20}, {fleet.Dropped, 5, 5}, {fleet.Dropped, 7, 12}}, 0, 10, 2, 1},
 	} {
-		l := streamLedger{balance: balance{Synced: true}}
+		l := streamLedger{Synced: true}
 		l.Counts.Superseded, l.Doubt.Superseded = c.superseded, c.superseded
 		for _, r := range c.removals {
 			l.removed(r, time.Now())

@@ -29,7 +29,7 @@ type Acceptance struct {
 // covers reports whether an import at p may follow the stream. The import must have no message from after
 // the acceptance, and the stream must not have gone back behind it.
 func (a Acceptance) covers(p *position, identity string, epochs history.List, st *storage.State) bool {
-	accepted := &want{position: position{Origin: a.Identity, Epoch: a.Epoch, Through: a.Last}}
+	accepted := &want{Origin: a.Identity, Epoch: a.Epoch, Through: a.Last}
 	return p.NewestTime <= a.Time.UnixNano() && valid(accepted, identity, epochs, st)
 }
 
@@ -56,7 +56,7 @@ func (noAcceptances) Changed() <-chan struct{}                { return nil }
 // stream's leader as an edge would, and reads only the grant.
 func (h *Hub) NewAcceptance(ctx context.Context, account, stream string) (a Acceptance, _ error) {
 	granted := errors.New("the grant has arrived")
-	req := &request{want: want{Stream: stream}, Account: account}
+	req := &request{Stream: stream, Account: account}
 	err := h.route(ctx, req, newInbox(), func(frames []byte, _ progress) error {
 		_, content, err := relayReader(bytes.NewReader(frames)).Next(nil)
 		if err != nil {

@@ -397,7 +397,7 @@ func TestSharing(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	f.Add((&changes{through: 3, msgs: []command.CopyMsg{{Seq: 3, Floor: 1, Subject: "a", Data: []byte("x")}}}).append(nil))
-	f.Add(appendTallies(nil, []rangeCount{{Span: storage.Span{First: 1, Last: 9}, count: 2, listed: true, seqs: []uint64{2, 9}}}))
+	f.Add(appendTallies(nil, []rangeCount{{First: 1, Last: 9, count: 2, listed: true, seqs: []uint64{2, 9}}}))
 	f.Add(mustJSON(&want{Stream: "S", Filters: []string{"a.>"}}))
 	f.Add(mustJSON(&grant{Origin: "x", Epochs: []byte{1, 2, 3}}))
 	f.Fuzz(func(t *testing.T, b []byte) {

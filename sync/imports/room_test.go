@@ -43,7 +43,7 @@ func (r *rig) putObject(name, chunk string, n int) {
 	}
 	sum := sha256.Sum256([]byte(strings.Repeat(chunk, n)))
 	must(r.hub.js.Publish(r.ctx, "$O.F.M."+base64.URLEncoding.EncodeToString([]byte(name)), mustJSON(&natsjs.ObjectInfo{
-		ObjectMeta: natsjs.ObjectMeta{Name: name}, Bucket: "F", NUID: name, Size: uint64(n * len(chunk)), Chunks: uint32(n),
+		Name: name, Bucket: "F", NUID: name, Size: uint64(n * len(chunk)), Chunks: uint32(n),
 		Digest: "SHA-256=" + base64.URLEncoding.EncodeToString(sum[:]),
 	})))
 }

@@ -367,8 +367,10 @@ func TestLeafCluster(t *testing.T) {
 
 func TestLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		account := broker.AccountOptions{MaxLeafs: 1, MaxSubs: 1}
-		account.Name = "A"
+		account := broker.AccountOptions{
+			MaxLeafs: 1, MaxSubs: 1,
+			Name: "A",
+		}
 		claims := 0
 		hub := newNode(t, broker.Options{Accounts: []broker.AccountOptions{account}}, Options{
 			Listener: &Listener{Account: "A", MinVersion: "2.11.0"},

@@ -18,7 +18,7 @@ func restlessEdges() *report.Below {
 	gaps := make([]books.Statement, 100)
 	for i := range gaps {
 		since := time.Now().AddDate(0, 0, -1-i)
-		gaps[i].Findings = []books.Finding{{Period: books.Period{Interval: books.Interval{Since: since, Until: since.Add(time.Hour)}, State: books.Gap, Cause: books.Replaced}}}
+		gaps[i].Findings = []books.Finding{{Since: since, Until: since.Add(time.Hour), State: books.Gap, Cause: books.Replaced}}
 	}
 	return &report.Below{
 		Edges: func() *fleet.Below {

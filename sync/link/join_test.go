@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"petiole/internal/fleet/invite"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
@@ -276,8 +275,8 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 		}
 		var exports []transfer.Export
 		for to, c := range cases {
-			b.who.Exports = append(b.who.Exports, invite.Export{To: to, ExportSettings: plan.ExportSettings{Prefix: c.invited.prefix, Origin: c.invited.origin}})
-			exports = append(exports, transfer.Export{Stream: "READINGS", To: to, ExportSettings: plan.ExportSettings{Prefix: c.configured.prefix, Origin: c.configured.origin}})
+			b.who.Exports = append(b.who.Exports, invite.Export{To: to, Prefix: c.invited.prefix, Origin: c.invited.origin})
+			exports = append(exports, transfer.Export{Stream: "READINGS", To: to, Prefix: c.configured.prefix, Origin: c.configured.origin})
 		}
 		r.prepareHub(t, func(o *HubOptions) { o.Devices, o.Targets = b, targets })
 		r.stream.AddN(1, 8)
@@ -289,7 +288,7 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 			}
 		}
 		b.set(func() {
-			b.who.Exports = []invite.Export{{To: "FREE", ExportSettings: plan.ExportSettings{Prefix: "now"}}}
+			b.who.Exports = []invite.Export{{To: "FREE", Prefix: "now"}}
 		})
 		r.hub.Review()
 		testwait.Until(t, "the new prefix", func() bool { got, _ := targets.watermarks.Load("FREE"); return got == watermarks{prefix: "now"} })

@@ -6,7 +6,6 @@ import (
 
 	"petiole/internal/base/httpproxy"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
@@ -21,7 +20,7 @@ func (s *site) monthly(d time.Duration) float64 {
 // usedUp gives the edges a monthly budget that is used up. The slow rounds then begin after two minutes.
 func (s *site) usedUp() {
 	s.options = func(o *EdgeOptions) {
-		o.Budget = func() *fleet.Budget { return &fleet.Budget{Budget: plan.Budget{Monthly: 1e6}, Used: 1e6} }
+		o.Budget = func() *fleet.Budget { return &fleet.Budget{Monthly: 1e6, Used: 1e6} }
 	}
 }
 
@@ -94,7 +93,7 @@ func TestMeteredEdgeKnocks(t *testing.T) {
 func TestMeteredEdgeSparesItsProxy(t *testing.T) {
 	simulateSite(t, 2*time.Millisecond, func(s *site) {
 		s.options = func(o *EdgeOptions) {
-			o.Budget = func() *fleet.Budget { return &fleet.Budget{Budget: plan.Budget{Monthly: 5e6}} }
+			o.Budget = func() *fleet.Budget { return &fleet.Budget{Monthly: 5e6} }
 		}
 		s.runHub(alsoAt443)
 		s.runProxy(false)

@@ -75,16 +75,16 @@ func revokedWait(fe *frame.Error) time.Duration {
 func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool, wait time.Duration) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
-		Name:       display.Printable(id.Name),
-		ID:         id.EdgeID,
-		Account:    id.Account,
-		Version:    display.Printable(c.hello.Software),
-		Address:    id.Addr,
-		Seen:       now,
-		BadLogin:   badLogin,
-		Refused:    display.Readable(display.Shorten(why, maxRefusalText)),
-		Exports:    []fleet.Export{},
-		EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
+		Name:     display.Printable(id.Name),
+		ID:       id.EdgeID,
+		Account:  id.Account,
+		Version:  display.Printable(c.hello.Software),
+		Address:  id.Addr,
+		Seen:     now,
+		BadLogin: badLogin,
+		Refused:  display.Readable(display.Shorten(why, maxRefusalText)),
+		Exports:  []fleet.Export{},
+		Disk:     fleet.Disk{Free: -1},
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -141,7 +141,7 @@ func TestShopsAreIsolated(t *testing.T) {
 		}
 		contains(t, "a pull", thief.ask("$JS.hub.API.CONSUMER.MSG.NEXT.Js2.C", ""), "does not permit")
 
-		for _, s := range strings.Fields(heardAtHub() + " " + repliesAtHub()) { // the hub's clients must have received nothing: even refusals are sent directly over the link, not published
+		for s := range strings.FieldsSeq(heardAtHub() + " " + repliesAtHub()) { // the hub's clients must have received nothing: even refusals are sent directly over the link, not published
 			t.Errorf("the hub has heard %s", s)
 		}
 		equal(t, "heard by the victim", heardByVictim()+repliesAtVictim(), "")

@@ -67,7 +67,7 @@ type scenario struct {
 
 // on runs a test on each of the transports in a list such as "quic tcp proxy".
 func (sc scenario) on(t *testing.T, transports string, test func(*testing.T, *lineRig)) {
-	for _, sc.transport = range strings.Fields(transports) {
+	for sc.transport = range strings.FieldsSeq(transports) {
 		t.Run(sc.transport, func(t *testing.T) { sc.run(t, test) })
 	}
 }

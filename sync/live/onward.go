@@ -45,7 +45,7 @@ func (h *Hub) NoteOffer(id *auth.Identity, o *frame.Offer) {
 	l := h.links[id]
 	h.mu.Unlock()
 	if l != nil {
-		l.offers.add(plan.Export{To: o.To, ExportSettings: plan.ExportSettings{Prefix: o.Prefix}})
+		l.offers.add(plan.Export{To: o.To, Prefix: o.Prefix})
 	}
 }
 

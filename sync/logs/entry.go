@@ -164,7 +164,7 @@ func (h handler) WithGroup(name string) slog.Handler {
 }
 
 func newEntry(at time.Time, level, message string, attrs ...attr) entry {
-	return entry{LogLine: fleet.LogLine{Time: at.UTC().Truncate(time.Millisecond), Level: level, Text: message}, Attrs: attrs}
+	return entry{Time: at.UTC().Truncate(time.Millisecond), Level: level, Text: message, Attrs: attrs}
 }
 
 func appendAttr(to []attr, prefix string, a slog.Attr) []attr {

@@ -125,7 +125,7 @@ func New(r *rule.Rule) *Reducer { return Resume(r, Counts{}) }
 // delete that state, and report the readings of its open windows as lost.
 func Resume(r *rule.Rule, c Counts) *Reducer {
 	c.Open = 0
-	next := &Reducer{head: head{counts: c}, maxKeys: MaxKeys}
+	next := &Reducer{counts: c, maxKeys: MaxKeys}
 	for kind, t := range next.tables() {
 		t.kind, t.byKey = entryKind(kind), map[string]*entry{}
 	}

@@ -193,7 +193,7 @@ func (r *Reducer) openWindow(id summaryID, end, due int64) *entry {
 	default:
 		r.closeWindow(t.newest, r.lastArrival, true)
 	}
-	e := &entry{due: due, window: window{end: end, summary: id, fields: make([]aggregate, r.width())}}
+	e := &entry{due: due, end: end, summary: id, fields: make([]aggregate, r.width())}
 	r.insert(&r.windows, e)
 	return e
 }

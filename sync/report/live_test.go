@@ -53,7 +53,7 @@ func TestLiveReportsFit(t *testing.T) {
 // The hub adds the edge's drops to its own, and trusts neither the edge's texts nor its times.
 func TestLiveOfBothEnds(t *testing.T) {
 	now := time.Now()
-	e := fleet.Edge{Live: []fleet.Live{{Direction: "up", Subject: "a", Msgs: 5, Dropped: 1, DroppedLast: now.Add(-time.Hour)}}, EdgeReport: fleet.EdgeReport{Clock: time.Hour}}
+	e := fleet.Edge{Live: []fleet.Live{{Direction: "up", Subject: "a", Msgs: 5, Dropped: 1, DroppedLast: now.Add(-time.Hour)}}, Clock: time.Hour}
 	addLive(&e, acceptLive([]fleet.Live{
 		{Direction: "up", Subject: "a", Msgs: 99, Dropped: 2, DroppedLast: now.Add(time.Hour), DropReason: "full"},
 		{Direction: "down", Subject: "b\x1b", Dropped: 1, DroppedLast: now.AddDate(5000, 0, 0)},

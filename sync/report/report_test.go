@@ -62,17 +62,17 @@ func TestReporter(t *testing.T) {
 		state []*document
 		want  int
 	}{
-		{0, false, []*document{self(disk), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 2},
-		{time.Hour / 2, true, []*document{self(disk), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 0},
-		{time.Minute, false, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 0},
-		{time.Minute, true, []*document{self(fleet.Disk{Free: 990, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 0},
-		{time.Minute, true, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 1},
-		{time.Minute, false, []*document{self(fleet.Disk{Free: 800, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 1}})}, 2},
-		{time.Second / 2, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 2}})}, 0}, // not sent: too soon after the previous report
-		{time.Second, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3000}})}, 2},
-		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3001}})}, 0},
-		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3001, Error: "refused"}})}, 1},
-		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3001, Error: "refused"}})}, 1}, // sent because the edge's clock is due to be reported again
+		{0, false, []*document{self(disk), export(fleet.Export{Stream: "A"})}, 2},
+		{time.Hour / 2, true, []*document{self(disk), export(fleet.Export{Stream: "A"})}, 0},
+		{time.Minute, false, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{Stream: "A"})}, 0},
+		{time.Minute, true, []*document{self(fleet.Disk{Free: 990, Size: 4000}), export(fleet.Export{Stream: "A"})}, 0},
+		{time.Minute, true, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{Stream: "A"})}, 1},
+		{time.Minute, false, []*document{self(fleet.Disk{Free: 800, Size: 4000}), export(fleet.Export{Stream: "A", Waiting: 1})}, 2},
+		{time.Second / 2, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 2})}, 0}, // not sent: too soon after the previous report
+		{time.Second, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3000})}, 2},
+		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001})}, 0},
+		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1},
+		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1}, // sent because the edge's clock is due to be reported again
 	} {
 		now = now.Add(s.after)
 		if s.state[0].Clock = now; len(rep.next(now, s.state, s.along)) != s.want {
@@ -119,7 +119,7 @@ func TestLedgerChange(t *testing.T) {
 // A report with long fields is shortened until it fits.
 func TestReportFits(t *testing.T) {
 	long := strings.Repeat("<", 255)
-	x := fleet.Export{ExportReport: fleet.ExportReport{Stream: long, To: "SALES", Error: strings.Repeat("\x01", maxErrorText)}}
+	x := fleet.Export{Stream: long, To: "SALES", Error: strings.Repeat("\x01", maxErrorText)}
 	for range 200 {
 		x.Subjects = append(x.Subjects, long)
 	}
@@ -138,7 +138,7 @@ func TestErrorTextIsBounded(t *testing.T) {
 }
 
 func TestEdgeCannotWriteTheHubsFields(t *testing.T) {
-	want := fleet.Export{ExportReport: fleet.ExportReport{Stream: "S", To: "SALES", Waiting: 3}}
+	want := fleet.Export{Stream: "S", To: "SALES", Waiting: 3}
 	forged := want
 	forged.ExportRecord = fleet.ExportRecord{Carried: &fleet.Ledger{Stored: 9}, Held: 1, Missing: 2, Accepted: true}
 	forged.Rejected, forged.Charged = 4, 5

@@ -14,7 +14,7 @@ func TestPausedExportReportsItsLastMessage(t *testing.T) {
 	var sent fleet.Export
 	reports := 0
 	for age := time.Duration(0); age < 24*time.Hour; age += 10 * time.Second {
-		x := fleet.Export{ExportReport: fleet.ExportReport{Paused: "by night", Waiting: 1000, Oldest: start, Activity: fleet.Activity{LastMessage: start.Add(age)}}}
+		x := fleet.Export{Paused: "by night", Waiting: 1000, Oldest: start, LastMessage: start.Add(age)}
 		x.Slack = slack(&x)
 		if exportChange(&sent, &x) == urgent {
 			sent = x

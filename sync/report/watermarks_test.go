@@ -24,8 +24,8 @@ func TestNoMarkReachesBeyondItsQuestion(t *testing.T) {
 	now := time.Now().Round(0).UTC()
 	a, future := answers{asked: now}, now.Add(time.Hour)
 	a.accept(nil, now)
-	a.accept(&watermarks{Watermark: fleet.Watermark{Asked: now, Through: future, Mistimed: future}, Offers: map[int]uint32{-1: 0, 1: 0, 1 << 30: 0}}, now)
-	a.accept(&watermarks{Watermark: fleet.Watermark{Asked: future, Through: future}, Offers: map[int]uint32{1: 0}}, now)
+	a.accept(&watermarks{Asked: now, Through: future, Mistimed: future, Offers: map[int]uint32{-1: 0, 1: 0, 1 << 30: 0}}, now)
+	a.accept(&watermarks{Asked: future, Through: future, Offers: map[int]uint32{1: 0}}, now)
 	if len(a.byExport) != 1 || a.byExport[1].Watermark != (fleet.Watermark{Asked: now, Through: now, Mistimed: now}) {
 		t.Errorf("got %v", a.byExport)
 	}
@@ -33,7 +33,7 @@ func TestNoMarkReachesBeyondItsQuestion(t *testing.T) {
 
 func TestMarksOfAllExportsFitReports(t *testing.T) {
 	now := time.Now()
-	all := transfer.Answer{Watermark: fleet.Watermark{Asked: now, Through: now, Mistimed: now}, Offer: math.MaxUint32}
+	all := transfer.Answer{Asked: now, Through: now, Mistimed: now, Offer: math.MaxUint32}
 	for row := range frame.MaxOffers {
 		all.Rows = append(all.Rows, row)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestExceptionsAreNoReadingsOfARule(t *testing.T) {
-	whole := plan.Export{Subjects: []string{"plant.>"}, To: "PLANT", ExportSettings: plan.ExportSettings{Reduce: "every=1m"}}
+	whole := plan.Export{Subjects: []string{"plant.>"}, To: "PLANT", Reduce: "every=1m"}
 	x := whole
 	x.Except = []string{"plant.alarm.>"}
 	for subject, want := range map[string]bool{"plant.temp": true, "plant.alarm.fire": false} {

@@ -213,7 +213,7 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 		}
 	}
 	if x == nil { // no report yet: infer the backlog from the offer
-		e.Exports = append(e.Exports, fleet.Export{ExportReport: fleet.ExportReport{Stream: stream, To: to}, Inferred: true})
+		e.Exports = append(e.Exports, fleet.Export{Stream: stream, To: to, Inferred: true})
 		x = &e.Exports[len(e.Exports)-1]
 		if in.pos.Through < in.o.Last {
 			x.Waiting = in.o.Last - max(in.pos.Through, in.o.First-min(in.o.First, 1))

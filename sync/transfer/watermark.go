@@ -118,7 +118,7 @@ func (m *Watermarker) Ask(asked, hubClock time.Time) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.early.push(question{Watermark: fleet.Watermark{Asked: asked}, arrived: time.Now(), skew: time.Since(hubClock)})
+	m.early.push(question{Asked: asked, arrived: time.Now(), skew: time.Since(hubClock)})
 	m.last, m.ahead = asked, m.sender.ledgers.Clock().Sub(hubClock)
 	if m.ahead <= maxSkew {
 		m.ahead = 0

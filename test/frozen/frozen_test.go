@@ -73,7 +73,7 @@ func (c *thawed) must(err error) {
 
 // thaw unpacks a company, and moves its machines to free ports.
 func thaw(t *testing.T, file string, programs rig.Programs) *thawed {
-	c := &thawed{Company: Company{Dir: t.TempDir(), Programs: programs}, t: t}
+	c := &thawed{Dir: t.TempDir(), Programs: programs, t: t}
 	t.Cleanup(c.Close)
 	archive, err := zip.OpenReader(file)
 	c.must(err)

@@ -44,7 +44,7 @@ func runWorks(t *testing.T, script func(*works)) {
 }
 
 func rightsTo(x plan.Export) registry.Rights {
-	return registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
+	return registry.Rights{Exports: []plan.Export{x}}
 }
 
 func (w *works) invite(x plan.Export) {
@@ -113,7 +113,7 @@ func (w *works) swap(script func()) {
 func (w *works) wantOpen(want string) (open []completeness.Period) {
 	w.s.T.Helper()
 	time.Sleep(5 * time.Second)
-	request := completeness.Request{Stream: "MACH", Interval: completeness.Interval{Until: completeness.Stamp(time.Now())}, Fresh: true}
+	request := completeness.Request{Stream: "MACH", Until: completeness.Stamp(time.Now()), Fresh: true}
 	w.s.Await("the periods", func() error {
 		var r completeness.Report
 		w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &r))

@@ -90,7 +90,7 @@ func ruleOver(subject string, on bool) registry.Edit {
 var waysAcross = map[string]plan.Plan{
 	"live entry": {Live: []plan.Live{{Up: "out.>"}, {Up: "$sparkplug.>"}}},
 	"export":     {Exports: []plan.Export{{Subjects: []string{"out.s.>", "out.hr.>", "out.feed", "$sparkplug.>"}, To: "ALL"}}},
-	"rule":       {Exports: []plan.Export{{Subjects: []string{"out.>"}, To: "ALL", ExportSettings: plan.ExportSettings{Reduce: "changes"}}}},
+	"rule":       {Exports: []plan.Export{{Subjects: []string{"out.>"}, To: "ALL", Reduce: "changes"}}},
 	"write":      {Imports: []plan.Import{{Stream: "WRITES", Filter: "out.>"}}},
 }
 

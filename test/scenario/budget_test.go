@@ -29,7 +29,7 @@ func TestRestoreKeepsTheMonth(t *testing.T) {
 // meteredShop starts an edge with a monthly budget of 1 MB.
 func meteredShop(s *scenario.Site, hub *scenario.Machine) *scenario.Machine {
 	edge := s.Edge("link { monthly: 1MB }", "shop")
-	token, err := hub.Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+	token, err := hub.Invite("shop", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))
 	return edge

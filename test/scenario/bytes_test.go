@@ -52,7 +52,7 @@ func TestBytesToAFullStream(t *testing.T) {
 		s.Must("connect the office", err)
 		_, err = office.AddStream(&nats.StreamConfig{Name: "JOBS", Discard: nats.DiscardNew, MaxMsgs: jobs})
 		s.Must("create the stream", err)
-		token, err := hub.Invite(edge.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"jobs"}, To: "JOBS"}}}})
+		token, err := hub.Invite(edge.Name, registry.Rights{Exports: []plan.Export{{Subjects: []string{"jobs"}, To: "JOBS"}}})
 		s.Must("invite", err)
 		s.Must("join", edge.Join(token))
 		time.Sleep(10 * time.Second)
@@ -92,7 +92,7 @@ func setLinger(s *scenario.Site, edge *scenario.Machine, linger time.Duration) {
 func bytesOfAReading(s *scenario.Site, sync, linger time.Duration) int64 {
 	const warmUp, readings = 4, 60
 	hub, edge := s.Hubs("", "hub")[0], s.Edge("link { carrier: quic }", "press")
-	token, err := hub.Invite(edge.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "PLANT"}}}})
+	token, err := hub.Invite(edge.Name, registry.Rights{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "PLANT"}}})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))
 	if linger > 0 {

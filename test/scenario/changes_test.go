@@ -50,7 +50,7 @@ func (p planner) try(req planning.SetRequest) (results []planning.SetResult, _ e
 // export does what `hub edges set '*' --force --yes --export` does.
 func (p planner) export(text string) {
 	p.T.Helper()
-	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Intent: planning.Intent{Yes: true}, Edit: registry.Edit{Entries: exportsOf(text)}})
+	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Yes: true, Edit: registry.Edit{Entries: exportsOf(text)}})
 	p.Must("export "+text, err)
 }
 
@@ -62,7 +62,7 @@ func (p planner) fleet(command string, req planning.FleetRequest) (r planning.Fl
 
 func (p planner) undo() {
 	p.T.Helper()
-	if r := p.fleet(planning.FleetUndoCommand, planning.FleetRequest{Force: true, Intent: planning.Intent{Yes: true}}); !r.Done {
+	if r := p.fleet(planning.FleetUndoCommand, planning.FleetRequest{Force: true, Yes: true}); !r.Done {
 		p.T.Fatalf("undo: %+v", r)
 	}
 }
@@ -272,7 +272,7 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 		_, err = office.AddConsumer("SALES", billing)
 		p.Must("add a reader", err)
 		hides := func(prefix string) bool {
-			results, err := p.try(planning.SetRequest{Pattern: "*", Intent: planning.Intent{Yes: true}, Edit: registry.Edit{Prefix: &prefix, Entries: exportsOf("pos.>=SALES")}})
+			results, err := p.try(planning.SetRequest{Pattern: "*", Yes: true, Edit: registry.Edit{Prefix: &prefix, Entries: exportsOf("pos.>=SALES")}})
 			p.Must("set the prefix", err)
 			return slices.ContainsFunc(results[0].RiskyChanges, func(h registry.RiskyChange) bool { return h.Code == health.ExportFiltered })
 		}

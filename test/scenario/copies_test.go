@@ -52,7 +52,7 @@ func TestImportIsNotCurrentAfterTheHubsRestore(t *testing.T) {
 		s.Must("open JetStream", err)
 		_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "P"})
 		s.Must("create the stream", err)
-		edge := joinShop(s, hub, registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "P"}}}})
+		edge := joinShop(s, hub, registry.Rights{Imports: []plan.Import{{Stream: "P"}}})
 		expect := func(current bool) {
 			time.Sleep(2 * time.Minute)
 			r, err := hub.Edges()

@@ -186,10 +186,10 @@ func wantError(t *testing.T, err error, text string) {
 }
 
 func TestExceptedSubjectsAreFree(t *testing.T) {
-	rights := registry.Rights{Plan: plan.Plan{Exports: []plan.Export{
+	rights := registry.Rights{Exports: []plan.Export{
 		{Subjects: []string{"plant.>"}, Except: []string{"plant.vib.>", "plant.debug"}, To: "PLANT"},
 		{Subjects: []string{"plant.vib.>"}, To: "VIB"},
-	}}}
+	}}
 	runGuardedPlant(t, "mqtt { host: 0.0.0.0, port: 1883 }", rights, func(p *guardedPlant) {
 		conn, err := p.edge.Dial(1883)
 		p.Must("dial", err)

@@ -46,7 +46,7 @@ func runJobShop(t *testing.T, nodes []string, script func(*jobShop)) {
 		_, err = prices.PutString(context.Background(), "tea", "2.00")
 		s.Must("put", err)
 		imports := []plan.Import{jobsImport, {Stream: "KV_PRICES"}}
-		token, err := j.hubs[0].Invite("leeds", registry.Rights{Plan: plan.Plan{Imports: imports}})
+		token, err := j.hubs[0].Invite("leeds", registry.Rights{Imports: imports})
 		s.Must("invite", err)
 		s.Must("join", j.edge.Join(token))
 		j.publish("a", "b")

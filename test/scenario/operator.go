@@ -61,7 +61,7 @@ func (m *Machine) AckEdges(pattern string, code health.Code) error {
 
 // Set does what `hub edges set --force --yes` does.
 func (m *Machine) Set(pattern string, edit registry.Edit) error {
-	request := &planning.SetRequest{Pattern: pattern, Edit: edit, Force: true, Intent: planning.Intent{Yes: true}}
+	request := &planning.SetRequest{Pattern: pattern, Edit: edit, Force: true, Yes: true}
 	return m.Do(request.Command(), request, &[]planning.SetResult{})
 }
 

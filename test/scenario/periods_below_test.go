@@ -43,7 +43,7 @@ func (p *auditedPlant) addStream(c *nats.StreamConfig) {
 // export lets the plant join with one export to SALES.
 func (p *auditedPlant) export(x plan.Export) {
 	x.To = "SALES"
-	token, err := p.hubs[0].Invite("plant", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
+	token, err := p.hubs[0].Invite("plant", registry.Rights{Exports: []plan.Export{x}})
 	p.s.Must("invite the plant", err)
 	p.s.Must("join the plant", p.plant.hubs[0].Join(token))
 }

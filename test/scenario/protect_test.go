@@ -66,7 +66,7 @@ func (p *priceList) open(name, settings string, imports ...plan.Import) *scenari
 	m := p.AddEdge(name)
 	m.Configure(settings, "max_file: 1MB")
 	m.Start()
-	token, err := p.hubs[0].Invite(name, registry.Rights{Plan: plan.Plan{Imports: imports}, Extra: plan.Rights{Read: []plan.Import{{Stream: priceStream}}}})
+	token, err := p.hubs[0].Invite(name, registry.Rights{Imports: imports, Extra: plan.Rights{Read: []plan.Import{{Stream: priceStream}}}})
 	p.Must("invite", err)
 	p.Must("join", m.Join(token))
 	return m

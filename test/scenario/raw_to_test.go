@@ -32,7 +32,7 @@ func runTwoStreams(t *testing.T, script func(*twoStreams)) {
 }
 
 func ruleWithRawTo(rawTo string) plan.Export {
-	return plan.Export{Subjects: []string{"mach.>"}, To: "TAGS", ExportSettings: plan.ExportSettings{Reduce: "changes", RawTo: rawTo}}
+	return plan.Export{Subjects: []string{"mach.>"}, To: "TAGS", Reduce: "changes", RawTo: rawTo}
 }
 
 func (w *twoStreams) read(n int) {
@@ -88,7 +88,7 @@ func (w *twoStreams) well() {
 // open returns the states and causes of a stream's periods that are not final.
 func (w *twoStreams) open(stream string) string {
 	var r completeness.Report
-	request := completeness.Request{Stream: stream, Interval: completeness.Interval{Until: completeness.Stamp(time.Now())}, Fresh: true}
+	request := completeness.Request{Stream: stream, Until: completeness.Stamp(time.Now()), Fresh: true}
 	w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &r))
 	time.Sleep(time.Minute)
 	w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &r))

@@ -25,7 +25,7 @@ func TestHubReloadLosesNothing(t *testing.T) {
 func hubReloadLosesNothing(s *scenario.Site, hubs []*scenario.Machine) {
 	time.Sleep(5 * time.Second) // a new cluster first agrees on its state
 	edge := s.Edge("", "shop")
-	token, err := hubs[0].Invite("shop", registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "up"}, {Down: "down"}}}})
+	token, err := hubs[0].Invite("shop", registry.Rights{Live: []plan.Live{{Up: "up"}, {Down: "down"}}})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))
 	atHub, atEdge := s.Connect(hubs[0]), s.Connect(edge)

@@ -31,8 +31,8 @@ func TestRemoteMultipliesWrites(t *testing.T) {
 		for _, name := range []string{"one", "two"} {
 			edge := s.Edge(`leafnodes { remotes: [{url: "nats://old:7422"}] }`, name)
 			token, err := hub.Invite(name, registry.Rights{
-				Plan:  plan.Plan{Imports: []plan.Import{{Stream: "jobs"}, {Stream: "news"}}},
-				Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs"}}},
+				Imports: []plan.Import{{Stream: "jobs"}, {Stream: "news"}},
+				Extra:   plan.Rights{Publish: plan.Permission{Allow: []string{"jobs"}}},
 			})
 			s.Must("invite", err)
 			s.Must("join", edge.Join(token))
@@ -68,11 +68,9 @@ func TestRemoteBesideTheLink(t *testing.T) {
 				})
 			}
 			token, err := hubs[len(hubs)-1].Invite(edge.Name, registry.Rights{
-				Plan: plan.Plan{
-					Imports: []plan.Import{{Stream: "JOBS"}},
-					Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}, {Subjects: []string{"door.>"}, To: "DOORS"}},
-				},
-				Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
+				Imports: []plan.Import{{Stream: "JOBS"}},
+				Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}, {Subjects: []string{"door.>"}, To: "DOORS"}},
+				Extra:   plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
 			})
 			s.Must("invite", err)
 			s.Must("join", edge.Join(token))

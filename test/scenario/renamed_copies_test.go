@@ -38,7 +38,7 @@ func TestLiveEntriesCarryNoRenamedCopy(t *testing.T) {
 			}
 			B { users: [{user: b, password: b}], exports: [{stream: "hr.>"}, {service: "hr.get"}] }
 		}`
-	rights := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm.>"}, {Up: "$sparkplug.>"}, {Down: "cmd.>"}}}}
+	rights := registry.Rights{Live: []plan.Live{{Up: "alarm.>"}, {Up: "$sparkplug.>"}, {Down: "cmd.>"}}}
 	runGuardedPlant(t, settings, rights, func(p *guardedPlant) {
 		_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "IN", Subjects: []string{"cmd.in.>"}, RePublish: &nats.RePublish{Source: "cmd.in.>", Destination: "hr.>"}})
 		p.Must("add the stream", err)

@@ -27,7 +27,7 @@ func TestRetainedCommandsOutlastAPowerCut(t *testing.T) {
 
 func retainedCommandsOutlast(s *scenario.Site, entry plan.Live, senderFails bool) {
 	from, to := s.Hubs(withMQTT, "hub")[0], s.Edge(withMQTT, "gw")
-	token, err := from.Invite("gw", registry.Rights{Plan: plan.Plan{Live: []plan.Live{entry}}})
+	token, err := from.Invite("gw", registry.Rights{Live: []plan.Live{entry}})
 	s.Must("invite", err)
 	s.Must("join", to.Join(token))
 	if entry.IsUp() {

@@ -79,7 +79,7 @@ func TestRetirement_ShopClosesWithOneCommand(t *testing.T) {
 		r.wantWell()
 		r.wantPast("leeds closed")
 		var report completeness.Report
-		r.Must("reconcile", r.anyNode().Do(completeness.ReportCommand, completeness.Request{Interval: completeness.Interval{Until: time.Now()}}, &report))
+		r.Must("reconcile", r.anyNode().Do(completeness.ReportCommand, completeness.Request{Until: time.Now()}, &report))
 		for _, p := range report.Blocks[0].Shops[0].Periods {
 			if p.Cause == completeness.Revoked && (p.Missing == nil || *p.Missing != 0) {
 				r.T.Errorf("the sheet has no total, because the signed time is %+v", p)

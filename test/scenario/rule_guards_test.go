@@ -33,7 +33,7 @@ type guardedPlant struct {
 }
 
 func plantExport(to, rule string) registry.Rights {
-	return registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: to, ExportSettings: plan.ExportSettings{Reduce: rule}}}}}
+	return registry.Rights{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: to, Reduce: rule}}}
 }
 
 func runGuardedPlant(t *testing.T, settings string, rights registry.Rights, script func(*guardedPlant)) {
@@ -182,7 +182,7 @@ func TestOverruledRuleGuardsNothing(t *testing.T) {
 
 func TestPendingPlanStopsNoRuleThatRuns(t *testing.T) {
 	rights := plantExport("TEMPS", "changes")
-	rights.Exports = append(rights.Exports, plan.Export{Stream: "POS", To: "HOURLY", ExportSettings: plan.ExportSettings{Reduce: "every=1h"}})
+	rights.Exports = append(rights.Exports, plan.Export{Stream: "POS", To: "HOURLY", Reduce: "every=1h"})
 	runGuardedPlant(t, "link { plan: ask }", rights, func(p *guardedPlant) {
 		p.measure(1, "20", 5*time.Second)
 		p.Must("edit the plan", p.hub.Set("plant", registry.Edit{HubAPI: new(true)}))
@@ -346,9 +346,10 @@ func TestHubStoresLiveReadingsBesideSummaries(t *testing.T) {
 // A consumer or a republish at the edge passes the readings to subjects that the plan carries.
 func TestDenyFollowsStoredReadings(t *testing.T) {
 	const settings = `link { deny: "plant.>" }, exports: [{ subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
-	rights := registry.Rights{Streams: []string{"TEMPS"}, Plan: plan.Plan{
-		Live: []plan.Live{{Up: "dash.>"}}, Exports: []plan.Export{{Subjects: []string{"dash.>"}, To: "DASH"}},
-	}}
+	rights := registry.Rights{
+		Streams: []string{"TEMPS"},
+		Live:    []plan.Live{{Up: "dash.>"}}, Exports: []plan.Export{{Subjects: []string{"dash.>"}, To: "DASH"}},
+	}
 	runGuardedPlant(t, settings, rights, func(p *guardedPlant) {
 		_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>", "door"}, RePublish: &nats.RePublish{Source: ">", Destination: "dash.again.>"}})
 		p.Must("add the stream", err)
@@ -424,7 +425,7 @@ func TestDenyHoldsInheritedResults(t *testing.T) {
 			p.Must("reload", p.edge.Reload())
 			p.hub.Start()
 			p.Must("remove the export", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Remove: true}))
-			shop := registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "TEMPS"}}}}
+			shop := registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "TEMPS"}}}
 			p.Must("set the plan", p.hub.Set("plant", registry.Edit{Entries: shop, Reduce: &next}))
 			p.Await("the stall", func() error {
 				st, err := p.edge.Status()

@@ -21,11 +21,11 @@ const tills = `
 `
 
 func TestSendersReachTheHubOnlyInExports(t *testing.T) {
-	rights := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm.>"}}, Exports: []plan.Export{
+	rights := registry.Rights{Live: []plan.Live{{Up: "alarm.>"}}, Exports: []plan.Export{
 		{Subjects: []string{"plant.>"}, To: "PLANT"},
-		{Subjects: []string{"door.>"}, To: "CHANGES", ExportSettings: plan.ExportSettings{Reduce: "changes"}},
-		{Subjects: []string{"oven.>"}, To: "SUMS", ExportSettings: plan.ExportSettings{Reduce: "every=1m"}},
-	}}}
+		{Subjects: []string{"door.>"}, To: "CHANGES", Reduce: "changes"},
+		{Subjects: []string{"oven.>"}, To: "SUMS", Reduce: "every=1m"},
+	}}
 	runGuardedPlant(t, tills, rights, func(p *guardedPlant) {
 		p.hub.Configure(`sender_headers: true, deliver: [{ stream: PLANT, subjects: "plant.>" }]`, "")
 		p.edge.Configure(tills+"sender_headers: true", "")

@@ -33,7 +33,7 @@ type setpoints struct {
 func runSetpoints(t *testing.T, nodes []string, script func(*setpoints)) {
 	scenario.Run(t, 1, func(s *scenario.Site) {
 		p := &setpoints{s, s.Hubs(withMQTT, nodes...), s.Edge(withMQTT, "plant")}
-		token, err := p.hubs[0].Invite("plant", registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: "set.>"}}}})
+		token, err := p.hubs[0].Invite("plant", registry.Rights{Live: []plan.Live{{Down: "set.>"}}})
 		s.Must("invite", err)
 		s.Must("join", p.plant.Join(token))
 		script(p)
@@ -144,7 +144,7 @@ func TestSetpointsOutlastABackupThatHasNone(t *testing.T) {
 // replan gives the plant's live entry another subject.
 func (p *setpoints) replan(from, to string) {
 	entry := func(subject string) registry.Rights {
-		return registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: subject}}}}
+		return registry.Rights{Live: []plan.Live{{Down: subject}}}
 	}
 	p.Must("remove the entry", p.hubs[0].Set("plant", registry.Edit{Entries: entry(from), Remove: true}))
 	p.Must("add the entry", p.hubs[0].Set("plant", registry.Edit{Entries: entry(to)}))

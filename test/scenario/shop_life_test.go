@@ -59,8 +59,8 @@ func (r *retailer) anyNode() *scenario.Machine { return r.hubs[r.Rand.IntN(len(r
 
 // join invites a shop with the guide's export and these others, and uses the token at pc.
 func (r *retailer) join(pc *scenario.Machine, shop string, more ...plan.Export) {
-	sales := plan.Export{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "{name}", Origin: true, Keep: "7d"}}
-	token, err := r.anyNode().Invite(shop, registry.Rights{Plan: plan.Plan{Exports: append(more, sales)}})
+	sales := plan.Export{Subjects: []string{"pos.>"}, To: "SALES", Prefix: "{name}", Origin: true, Keep: "7d"}
+	token, err := r.anyNode().Invite(shop, registry.Rights{Exports: append(more, sales)})
 	r.Must("invite "+shop, err)
 	r.Must("join as "+shop, pc.Join(token))
 }
@@ -188,7 +188,7 @@ func (r *retailer) closeGaps(shop, cause string) {
 		r.wantAlarm(health.ExportLost, cause)
 	}
 	var done periods.CloseResult
-	r.Must("close", r.anyNode().Do(periods.CloseCommand, periods.CloseRequest{Request: completeness.Request{Pattern: shop, AtHub: true}, Reason: "checked"}, &done))
+	r.Must("close", r.anyNode().Do(periods.CloseCommand, periods.CloseRequest{Pattern: shop, AtHub: true, Reason: "checked"}, &done))
 	if done.Gaps == 0 {
 		r.T.Fatalf("%s had no gap", shop)
 	}

@@ -32,7 +32,7 @@ func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 				}
 			}
 			want("there is no stream SALES", false)
-			_, err := hubs[0].Invite("york", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			_, err := hubs[0].Invite("york", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}})
 			s.Must("invite", err)
 			want("", true)
 			o := openOffice(s, hubs[0], 1)
@@ -47,7 +47,7 @@ func TestReconcileSaysThatASinkWaitsForTheFirstEdge(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		scenario.Run(t, 1, func(s *scenario.Site) {
 			hubs, york := s.Hubs(newArchive(s).settings("1s"), nodes...), s.Edge("", "york")
-			token, err := hubs[0].Invite("york", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			token, err := hubs[0].Invite("york", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}})
 			s.Must("invite", err)
 			york.Stop()
 			if err := york.Join(token); !errors.Is(err, admin.ErrNotRunning) {

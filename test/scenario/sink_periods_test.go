@@ -40,9 +40,9 @@ func runAudited(t *testing.T, nodes []string, script func(*scenario.Site, *audit
 func (a *audited) join(shop *scenario.Machine) *scenario.Machine {
 	var token string
 	a.s.Await("invite", func() (err error) {
-		token, err = a.hubs[0].Invite(shop.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{
+		token, err = a.hubs[0].Invite(shop.Name, registry.Rights{Exports: []plan.Export{
 			{Subjects: []string{"pos.>"}, To: "SALES"},
-		}}})
+		}})
 		return err
 	})
 	a.s.Must("join", shop.Join(token))
@@ -107,7 +107,7 @@ func (a *audited) want(within completeness.Interval, want string, rows int) {
 }
 
 func (a *audited) closeGaps(within completeness.Interval) {
-	req := periods.CloseRequest{Request: completeness.Request{Interval: within}, Reason: "keyed in"}
+	req := periods.CloseRequest{Interval: within, Reason: "keyed in"}
 	a.s.Must("close", a.hubs[0].Do(periods.CloseCommand, req, &periods.CloseResult{}))
 }
 

@@ -187,7 +187,7 @@ func joinSeller(s *scenario.Site, hub *scenario.Machine) (sell func(payload stri
 	shop := s.AddEdge("shop")
 	shop.Configure("", "")
 	shop.Start()
-	token, err := hub.Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "SHOPS", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
+	token, err := hub.Invite("shop", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "SHOPS", Keep: "7d"}}})
 	s.Must("invite", err)
 	s.Must("join", shop.Join(token))
 	till, err := s.Connect(shop).JetStream()

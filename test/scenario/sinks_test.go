@@ -161,7 +161,7 @@ func sinkWritesEachSaleOnce(s *scenario.Site, nodes []string) {
 		}
 		m.Configure("", "")
 		m.Start()
-		token, err := hubs[i%len(hubs)].Invite(m.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
+		token, err := hubs[i%len(hubs)].Invite(m.Name, registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Keep: "7d"}}})
 		s.Must("invite", err)
 		s.Must("join", m.Join(token))
 		tills[m.Name], err = s.Connect(m).JetStream()
@@ -484,7 +484,7 @@ func TestSinkKeepsEqualSalesOfARestoredShop(t *testing.T) {
 		shop.Clock = time.Hour
 		shop.Configure("", "")
 		shop.Start()
-		token, err := hub.Invite(shop.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
+		token, err := hub.Invite(shop.Name, registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Keep: "7d"}}})
 		s.Must("invite", err)
 		s.Must("join", shop.Join(token))
 		sold := 0

@@ -33,7 +33,7 @@ func (sh *shop) subject() string { return "pos." + sh.Name }
 // openShop starts an edge that joins the hub over one transport, and exports its sales.
 func openShop(s *scenario.Site, hub *scenario.Machine, name, via string) *shop {
 	sh := &shop{Machine: s.Edge("link { carrier: "+via+" }", name), transport: via}
-	token, err := hub.Invite(name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+	token, err := hub.Invite(name, registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}})
 	s.Must("invite "+name, err)
 	s.Must("join as "+name, sh.Join(token))
 	sh.till, err = s.Connect(sh.Machine).JetStream()

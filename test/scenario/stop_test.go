@@ -45,7 +45,7 @@ func afterLink(fn func() error) node.Program {
 func TestStopCountsTheLastMessages(t *testing.T) {
 	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub, edge := s.Hubs("", "hub")[0], s.Edge("", "shop")
-		token, err := hub.Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Stream: "M", To: "T"}}}})
+		token, err := hub.Invite("shop", registry.Rights{Exports: []plan.Export{{Stream: "M", To: "T"}}})
 		s.Must("invite", err)
 		s.Must("join", edge.Join(token))
 		awaitLedger := func(stored, lost uint64) {

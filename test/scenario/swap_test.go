@@ -171,7 +171,7 @@ func TestWrongTokenReportsSkippedJobs(t *testing.T) {
 		s.Must("connect", err)
 		office{js, s}.add(nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.*"}})
 		joinAs := func(name string) {
-			token, err := center.Invite(name, registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}}})
+			token, err := center.Invite(name, registry.Rights{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}})
 			s.Must("invite", err)
 			s.Must("join", shop.Join(token))
 			time.Sleep(time.Minute)

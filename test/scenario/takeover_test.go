@@ -29,7 +29,7 @@ func TestFailOverIsNoClone(t *testing.T) {
 			m.Start()
 		}
 		s.Await("join", func() error {
-			token, err := hubs[0].Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			token, err := hubs[0].Invite("shop", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}})
 			if err != nil {
 				return err
 			}

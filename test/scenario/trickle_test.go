@@ -140,7 +140,7 @@ func TestWhatDoesNotWaitForLinger(t *testing.T) {
 		"many bytes":         {setUp: plainExport, sent: 32, size: 16 << 10, want: 32},
 		"a stop":             {setUp: plainExport, sent: 1, want: 1, then: func(w *works) { w.gw.Stop() }},
 		"a mark": {setUp: plainExport, sent: 1, want: 1, then: func(w *works) {
-			request := completeness.Request{Stream: "MACH", Interval: completeness.Interval{Until: completeness.Stamp(time.Now())}, Fresh: true}
+			request := completeness.Request{Stream: "MACH", Until: completeness.Stamp(time.Now()), Fresh: true}
 			w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &completeness.Report{}))
 		}},
 	} {

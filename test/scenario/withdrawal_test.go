@@ -107,7 +107,7 @@ func TestConsumerOfARevokedEdgeStops(t *testing.T) {
 }
 
 func consumerOfARevokedEdgeStops(t *testing.T, to string) {
-	rights := registry.Rights{Plan: plan.Plan{HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"$JS.API.>", to}}}}
+	rights := registry.Rights{HubAPI: true, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"$JS.API.>", to}}}}
 	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
 		_, err := p.office.AddStream(&nats.StreamConfig{Name: "J"})
 		p.Must("add the stream", err)
@@ -180,7 +180,7 @@ func TestCommandForAnExportedStreamIsReported(t *testing.T) {
 
 // A schedule at the hub reads and writes only while the edge that has set it may.
 func TestScheduleEndsWithItsRight(t *testing.T) {
-	rights := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "jobs.plant.>"}, {Broadcast: "jobs.all"}}}}
+	rights := registry.Rights{Live: []plan.Live{{Up: "jobs.plant.>"}, {Broadcast: "jobs.all"}}}
 	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
 		_, err := p.office.AddStream(&nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}})
 		p.Must("add the stream", err)

@@ -32,7 +32,7 @@ func groupGetsAWriteOnce(s *scenario.Site, hubs []*scenario.Machine, live []plan
 	})
 	edge := s.Edge(servesMQTT, "shop")
 	token, err := hubs[0].Invite("shop", registry.Rights{
-		Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}, Live: live}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
+		Imports: []plan.Import{{Stream: "JOBS"}}, Live: live, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
 	})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))

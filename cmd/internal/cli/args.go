@@ -84,10 +84,8 @@ func lookupFlag(name string) *flagSpec {
 		if s.long == name {
 			return s
 		}
-		for _, o := range s.other {
-			if o == name {
-				return s
-			}
+		if slices.Contains(s.other, name) {
+			return s
 		}
 	}
 	return nil

@@ -159,11 +159,12 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 	case len(pids) == 0:
 		return 0, node.Exit(node.ExitUnavailable, fmt.Errorf("no %s processes running", name))
 	case len(pids) > 1:
-		text := fmt.Sprintf("multiple %s processes running:", name)
+		var text strings.Builder
+		fmt.Fprintf(&text, "multiple %s processes running:", name)
 		for _, pid := range pids {
-			text += "\n" + strconv.Itoa(pid)
+			text.WriteString("\n" + strconv.Itoa(pid))
 		}
-		return 0, node.Exit(node.ExitUsage, errors.New(text+"\nname one with --signal COMMAND=PID, or its configuration with -c"))
+		return 0, node.Exit(node.ExitUsage, errors.New(text.String()+"\nname one with --signal COMMAND=PID, or its configuration with -c"))
 	}
 	return pids[0], nil
 }

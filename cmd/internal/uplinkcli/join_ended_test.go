@@ -12,8 +12,10 @@ import (
 func TestRegainedHoldEndsNoEntry(t *testing.T) {
 	const held = "every=10s hold=1h stats=last"
 	planOf := func(rule string) *plan.Plan {
-		x := plan.Export{Subjects: []string{"run.>"}, To: "RUN"}
-		x.Reduce = rule
+		x := plan.Export{
+			Subjects: []string{"run.>"}, To: "RUN",
+			Reduce: rule,
+		}
 		return &plan.Plan{Exports: []plan.Export{x}}
 	}
 	for rules, warns := range map[[2]string]bool{{plan.WithoutHold(held), held}: false, {held, plan.WithoutHold(held)}: true} {

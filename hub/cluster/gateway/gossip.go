@@ -133,7 +133,7 @@ func (g *Gateway) hintLocked(cluster string, addrs []string) {
 	}
 	r := g.remotes[cluster]
 	if r == nil {
-		r = &remote{Remote: Remote{Name: cluster}}
+		r = &remote{Name: cluster}
 		g.addRemote(r)
 		if g.running {
 			g.wg.Go(func() { g.keepConnected(r) })

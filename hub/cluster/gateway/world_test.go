@@ -87,15 +87,15 @@ func (w *world) start(name string, edit func(*gateway.Options)) *node {
 		},
 		Accounts: []broker.AccountOptions{
 			{
-				Account: accounts.Account{Name: "LINE", Exports: []accounts.Export{{Subject: "line.>"}, {Subject: "ask", Service: true}}},
+				Name: "LINE", Exports: []accounts.Export{{Subject: "line.>"}, {Subject: "ask", Service: true}},
 				Mappings: []transform.Mapping{
 					{Source: "unmapped", Destinations: []transform.Destination{{Subject: "mapped", Weight: 100}}},
 					{Source: "service", Destinations: []transform.Destination{{Subject: "service.a", Weight: 100, Cluster: "a"}, {Subject: "service.other", Weight: 100}}},
 				},
 			},
-			{Account: accounts.Account{Name: "OFFICE", Imports: []accounts.Import{
+			{Name: "OFFICE", Imports: []accounts.Import{
 				{Account: "LINE", Subject: "line.>", To: "factory.>"}, {Account: "LINE", Subject: "ask", Service: true},
-			}}},
+			}},
 		},
 	})
 	check(w.t, err)

@@ -170,7 +170,7 @@ func TestHugeReservations(t *testing.T) {
 	if create("HUGE", math.MaxInt64, 0) != nil || create("S", 1, 3) == nil || create("UNBOUNDED", -1, 3) != nil {
 		t.Fatal("the sum has overflowed")
 	}
-	d.do(Command{Delete: &Delete{StreamID: accounts.StreamID{Account: "A", Name: "HUGE"}}})
+	d.do(Command{Delete: &Delete{Account: "A", Name: "HUGE"}})
 	if err := create("S", 1, 3); err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestRecoveryRevokesOrders(t *testing.T) {
 	spec := d.spec("S", 2)
 	d.do(Command{Create: &Create{Spec: spec}})
 	d.do(Command{Adopt: &Adopt{d.spec("DELETED", 1), "b"}})
-	d.do(Command{Delete: &Delete{StreamID: accounts.StreamID{Account: "A", Name: "DELETED"}}})
+	d.do(Command{Delete: &Delete{Account: "A", Name: "DELETED"}})
 	spec.Config.Replicas = 1
 	d.do(Command{Settle: &Settle{spec.Key(), d.do(Command{Update: &Update{Account: "A", Config: spec.Config, Leader: "a"}}).Rev}})
 	a := d.State().Node("a")

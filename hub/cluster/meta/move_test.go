@@ -22,7 +22,7 @@ func TestTargetIgnoresLateCalls(t *testing.T) {
 	} {
 		d := newDriver(t, "a", "b", "c")
 		s := &Stream{Spec: d.spec("S", 3)}
-		for _, call := range strings.Fields(script) {
+		for call := range strings.FieldsSeq(script) {
 			op, number := MoveOp(call[:len(call)-1]), uint64(call[len(call)-1]-'0')
 			if op != "tidy" {
 				d.do(Command{Move: &MoveStep{Op: op, MoveID: MoveID{s.Key(), s.UID, number}, Stream: s, Index: 7}})

@@ -37,7 +37,7 @@ type Recovery struct {
 func (m *Mover) PlanTake(ctx context.Context, k accounts.StreamID) (*Recovery, error) {
 	state, own := m.o.Cluster.State(), m.o.Cluster.CopyOf(k)
 	s, mv := state.Stream(k.Account, k.Name), state.Move(k)
-	seize := meta.MoveStep{Op: meta.MoveSeize, MoveID: meta.MoveID{StreamID: k, Number: m.lastMove(k) + 1}}
+	seize := meta.MoveStep{Op: meta.MoveSeize, StreamID: k, Number: m.lastMove(k) + 1}
 	home, located := m.o.Gateway.Find(k.Account, k.Name)
 	switch {
 	case s != nil && mv.Running() && m.connected(mv.Cluster):
@@ -84,7 +84,7 @@ func (m *Mover) planTakeBack(mv *meta.Move, seize meta.MoveStep) *Recovery {
 // checkNewest refuses if a connected node has a better copy than own.
 func (m *Mover) checkNewest(ctx context.Context, k accounts.StreamID, own *cluster.Copy) error {
 	nodes := m.o.Cluster.Members()
-	list, err := askAll(ctx, m.askNode, nodes, request{Op: opCopy, MoveID: meta.MoveID{StreamID: k}})
+	list, err := askAll(ctx, m.askNode, nodes, request{Op: opCopy, StreamID: k})
 	for i, res := range list {
 		if c := res.Copy; c != nil && c.Spec.UID == own.Spec.UID && c.Index > own.Index {
 			return refuse("node %s has a newer copy; run the command there", nodes[i])

@@ -223,7 +223,7 @@ func TestRunMustContinueTheHistory(t *testing.T) {
 		return s
 	}
 	for before, want := range map[entryID]bool{{4, 1}: false, {5, 2}: true, {5, 3}: false, {7, 2}: true, {7, 3}: false, {8, 2}: false} {
-		g := &Group{store: log(entryID{4, 1}, 2, 2, 2), applier: applier{applied: 5, appliable: 5}}
+		g := &Group{store: log(entryID{4, 1}, 2, 2, 2), applied: 5, appliable: 5}
 		if got := g.queueMissed(log(before, 3, 3)); got != want {
 			t.Errorf("a run after %v is accepted: %t", before, got)
 		}

@@ -83,9 +83,9 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 	}
 	base := entryID{max(index, 1), 1}
 	s := store{
-		restartPoint: restartPoint{base: base, conf: conf},
-		hard:         hardState{term: firstTerm(id, len(voters), index), commit: base.index},
-		before:       base,
+		base: base, conf: conf,
+		hard:   hardState{term: firstTerm(id, len(voters), index), commit: base.index},
+		before: base,
 	}
 	if index > 1 {
 		s.floor = index
@@ -110,7 +110,7 @@ func (h *Host) Join(id ID, self ReplicaID) error {
 		if old != nil && old.self == self {
 			return nil
 		}
-		return h.retire(old, func() error { return h.add(id, self, store{restartPoint: restartPoint{conf: newConf()}}) })
+		return h.retire(old, func() error { return h.add(id, self, store{conf: newConf()}) })
 	}, id)
 }
 
@@ -154,7 +154,7 @@ func (g *Group) survivor(self ReplicaID) store {
 	defer g.mu.Unlock()
 	old := &g.store
 	base := entryID{max(old.base.index, 1), max(old.base.term, 1)}
-	s := store{restartPoint: restartPoint{base: base, conf: newConf(self), flags: replicaRecovered}, before: base}
+	s := store{base: base, conf: newConf(self), flags: replicaRecovered, before: base}
 	for _, e := range old.span(base.index, old.last()) {
 		if !hasCommands(e.entry) {
 			e.entry = newEntry(old.id(e.entry.GetIndex()), pb.EntryNormal, nil)

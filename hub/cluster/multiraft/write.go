@@ -76,7 +76,7 @@ func (g *Group) write(m *pb.Message) error {
 	}
 	if snap := m.Snapshot.GetMetadata(); snap != nil {
 		base := entryID{snap.GetIndex(), snap.GetTerm()}
-		next := store{restartPoint: restartPoint{base: base, conf: snap.ConfState, floor: min(g.installed, base.index)}, hard: hard, before: base}
+		next := store{base: base, conf: snap.ConfState, floor: min(g.installed, base.index), hard: hard, before: base}
 		next.hard.commit = base.index
 		if err := g.writeStore(next); err != nil {
 			return err

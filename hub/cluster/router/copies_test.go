@@ -64,14 +64,14 @@ func TestCopies_ThroughChangesOfLeader(t *testing.T) {
 func guestImportsOrigins(i int, c *nodetest.Config) {
 	guestImportsAPI(i, c)
 	c.Broker.Accounts = []broker.AccountOptions{
-		{Account: accounts.Account{Name: "HOST", Exports: []accounts.Export{
+		{Name: "HOST", Exports: []accounts.Export{
 			{Subject: "$JS.API.CONSUMER.>", Service: true}, {Subject: "$JS.FC.>", Service: true}, {Subject: "to.guest.>"},
-		}}},
-		{Account: accounts.Account{Name: "GUEST", Imports: []accounts.Import{
+		}},
+		{Name: "GUEST", Imports: []accounts.Import{
 			{Account: "HOST", Subject: "$JS.API.CONSUMER.>", To: "$JS.host.API.CONSUMER.>", Service: true},
 			{Account: "HOST", Subject: "$JS.FC.>", Service: true},
 			{Account: "HOST", Subject: "to.guest.>"},
-		}}},
+		}},
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/nodetest"
 )
@@ -16,7 +15,7 @@ import (
 // withResolver configures account A on node 0 only. The other nodes load the account slowly, as
 // from a resolver, and fail to while down is set. If bare is true, node 0 has no JetStream.
 func withResolver(down *atomic.Bool, bare bool) nodetest.Options {
-	account, limits := broker.AccountOptions{Account: accounts.Account{Name: "A"}}, tenant.Limits{MaxConsumers: 1}
+	account, limits := broker.AccountOptions{Name: "A"}, tenant.Limits{MaxConsumers: 1}
 	return nodetest.Options{Configure: func(i int, c *nodetest.Config) {
 		if bare {
 			c.Node.Cluster.Nodes = []string{"n1", "n2"}

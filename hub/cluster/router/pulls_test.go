@@ -18,8 +18,8 @@ import (
 func guestImportsAPI(_ int, c *nodetest.Config) {
 	c.Broker.Users = []broker.User{{Name: "host", Password: "p", Account: "HOST"}, {Name: "guest", Password: "p", Account: "GUEST"}}
 	c.Broker.Accounts = []broker.AccountOptions{
-		{Account: accounts.Account{Name: "HOST", Exports: []accounts.Export{{Subject: "$JS.API.>", Service: true, Answers: accounts.Stream}}}},
-		{Account: accounts.Account{Name: "GUEST", Imports: []accounts.Import{{Account: "HOST", Subject: "$JS.API.>", To: "host.>", Service: true}}}},
+		{Name: "HOST", Exports: []accounts.Export{{Subject: "$JS.API.>", Service: true, Answers: accounts.Stream}}},
+		{Name: "GUEST", Imports: []accounts.Import{{Account: "HOST", Subject: "$JS.API.>", To: "host.>", Service: true}}},
 	}
 }
 

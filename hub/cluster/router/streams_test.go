@@ -77,7 +77,7 @@ func TestStreams_Refusals(t *testing.T) {
 			} {
 				expect(t, js, c.op, c.body, c.code)
 			}
-			for _, op := range strings.Fields(`STREAM.INFO.X STREAM.MSG.GET.X CONSUMER.NAMES.X CONSUMER.LIST.X CONSUMER.INFO.X.C
+			for op := range strings.FieldsSeq(`STREAM.INFO.X STREAM.MSG.GET.X CONSUMER.NAMES.X CONSUMER.LIST.X CONSUMER.INFO.X.C
 				CONSUMER.DELETE.X.C CONSUMER.PAUSE.X.C CONSUMER.RESET.X.C CONSUMER.LEADER.STEPDOWN.X.C`) {
 				expect(t, js, op, "", 10059)
 			}

@@ -20,8 +20,8 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	of := broker.Options{
 		Users: []broker.User{{Name: "line", Password: "p", Account: "LINE"}, {Name: "office", Password: "p", Account: "OFFICE"}},
 		Accounts: []broker.AccountOptions{
-			{Account: accounts.Account{Name: "LINE", Exports: []accounts.Export{{Subject: "line.>"}}}},
-			{Account: accounts.Account{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "line.>", To: "factory.>"}}}},
+			{Name: "LINE", Exports: []accounts.Export{{Subject: "line.>"}}},
+			{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "line.>", To: "factory.>"}}},
 		},
 	}
 	var all []*member

@@ -36,8 +36,8 @@ func boot(t *testing.T, network *simnet.Network, name string, edits ...func(*Opt
 		NoListen: true, ServerName: name, Interest: interest.Change,
 		Users: []broker.User{{Name: "line", Password: "p", Account: "LINE"}, {Name: "office", Password: "p", Account: "OFFICE"}},
 		Accounts: []broker.AccountOptions{
-			{Account: accounts.Account{Name: "LINE", Exports: []accounts.Export{{Subject: "$JS.API.>", Service: true}}}},
-			{Account: accounts.Account{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "$JS.API.>", To: "line.API.>", Service: true}}}},
+			{Name: "LINE", Exports: []accounts.Export{{Subject: "$JS.API.>", Service: true}}},
+			{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "$JS.API.>", To: "line.API.>", Service: true}}},
 		},
 	})
 	is(t, err, nil)

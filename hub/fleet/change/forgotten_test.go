@@ -11,7 +11,7 @@ import (
 
 func TestAnEditSaysWhatItsRuleForgets(t *testing.T) {
 	edge := func(rule string) (t registry.Target) {
-		t.Name, t.Key, t.Exports = "gw", "key", []plan.Export{{Subjects: []string{"a.>"}, To: "A", ExportSettings: plan.ExportSettings{Reduce: rule}}}
+		t.Name, t.Key, t.Exports = "gw", "key", []plan.Export{{Subjects: []string{"a.>"}, To: "A", Reduce: rule}}
 		return t
 	}
 	const next = "every=1h read=json hold=2h"

@@ -20,7 +20,7 @@ func TestAbandonedImports(t *testing.T) {
 
 func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 	with := func(rule string) *plan.Plan {
-		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "TEMPS", ExportSettings: plan.ExportSettings{Reduce: rule}}}}
+		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "TEMPS", Reduce: rule}}}
 	}
 	linked := func(exports ...fleet.Export) *fleet.Edge { return &fleet.Edge{Online: true, Exports: exports} }
 	for name, c := range map[string]struct {
@@ -30,9 +30,9 @@ func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 		"unknown":         {nil, "not linked"},
 		"offline":         {&fleet.Edge{}, "not linked"},
 		"no report":       {linked(), "has not reported"},
-		"backlog":         {linked(fleet.Export{ExportReport: fleet.ExportReport{To: "TEMPS", Waiting: 3}}), "3 of its messages"},
-		"consent":         {&fleet.Edge{Online: true, Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "TEMPS"}}}, Plan: &plan.Status{Asks: true}}, "its owner accepts"},
-		"another backlog": {linked(fleet.Export{ExportReport: fleet.ExportReport{To: "TEMPS"}}, fleet.Export{ExportReport: fleet.ExportReport{To: "SALES", Waiting: 3}}), ""},
+		"backlog":         {linked(fleet.Export{To: "TEMPS", Waiting: 3}), "3 of its messages"},
+		"consent":         {&fleet.Edge{Online: true, Exports: []fleet.Export{{To: "TEMPS"}}, Plan: &plan.Status{Asks: true}}, "its owner accepts"},
+		"another backlog": {linked(fleet.Export{To: "TEMPS"}, fleet.Export{To: "SALES", Waiting: 3}), ""},
 	} {
 		err := CheckReady(with("changes"), with("every=1h"), c.report, nil, nil)
 		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Cause, c.want) || !strings.Contains(err.Loss, "lost")) {
@@ -48,7 +48,7 @@ func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 
 func TestRuleMovesToAnotherTarget(t *testing.T) {
 	with := func(pattern, to, rule string) *plan.Plan {
-		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{pattern}, To: to, ExportSettings: plan.ExportSettings{Reduce: rule}}}}
+		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{pattern}, To: to, Reduce: rule}}}
 	}
 	for next, ends := range map[*plan.Plan]bool{
 		with("a.>", "B", "every=1m"): false, with("a.>", "B", "changes"): true, with("a.>", "B", ""): true, with("a.b.>", "B", "every=1h"): true,
@@ -62,7 +62,7 @@ func TestRuleMovesToAnotherTarget(t *testing.T) {
 // An export ends without --force only if a current report says that nothing waits.
 func TestBacklogNeedsACurrentReport(t *testing.T) {
 	for used, unknown := range map[plan.Volume]bool{99: false, 100: true} {
-		e := &fleet.Edge{Online: true, Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "S"}}}, EdgeReport: fleet.EdgeReport{Budget: &fleet.Budget{Budget: plan.Budget{Monthly: 100}, Used: used}}}
+		e := &fleet.Edge{Online: true, Exports: []fleet.Export{{To: "S"}}, Budget: &fleet.Budget{Monthly: 100, Used: used}}
 		if why := backlog(e, plan.Export{To: "S"}); (why != "") != unknown {
 			t.Errorf("at %d %% of the budget: %q", used, why)
 		}

@@ -64,15 +64,16 @@ func FormatHours(list []hours.Entry) string {
 	if len(list) == 0 {
 		return ""
 	}
-	text := "\n# The first entry that matches an edge gives it its opening hours.\n" + config.HoursKey + ": [\n"
+	var text strings.Builder
+	text.WriteString("\n# The first entry that matches an edge gives it its opening hours.\n" + config.HoursKey + ": [\n")
 	for _, e := range list {
-		text += fmt.Sprintf("  {\n    edges: %s\n    zone: %s\n    open: %s\n", literal(e.Edges), literal(e.Zone), literal(e.Open))
+		fmt.Fprintf(&text, "  {\n    edges: %s\n    zone: %s\n    open: %s\n", literal(e.Edges), literal(e.Zone), literal(e.Open))
 		if len(e.Close) > 0 {
-			text += "    close: " + literal(e.Close) + "\n"
+			text.WriteString("    close: " + literal(e.Close) + "\n")
 		}
-		text += "  }\n"
+		text.WriteString("  }\n")
 	}
-	return text + "]\n"
+	return text.String() + "]\n"
 }
 
 func groupLines(g *registry.Group) (lines []string) {

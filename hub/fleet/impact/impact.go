@@ -148,7 +148,7 @@ func (m *Monitor) Typos() (list []completeness.Omission) {
 		r = m.Scope.Report()
 	}
 	for _, h := range m.Alarming(&r) {
-		t := completeness.Omission{Name: completeness.Name{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global)}, Since: completeness.Stamp(h.Time)}
+		t := completeness.Omission{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global), Since: completeness.Stamp(h.Time)}
 		switch _, err := m.Registry.Device(h.Edge); {
 		case err == nil && h.Code == health.ExportUnread && h.From != "":
 			t.Stream, t.Cause = h.From, completeness.MistypedTarget

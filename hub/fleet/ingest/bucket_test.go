@@ -14,7 +14,6 @@ import (
 
 	"petiole/hub/fleet/ingest"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/exportdata"
@@ -181,7 +180,7 @@ func TestObjectsGetThePrefix(t *testing.T) {
 			must(t, err)
 			_, err = store.Put(ctx, jetstream.ObjectMeta{Name: "draft"}, bubble.Object(shop))
 			must(t, err)
-			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", ExportSettings: plan.ExportSettings{Prefix: shop}})
+			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", Prefix: shop})
 			delivered := func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last }
 			testwait.Until(t, "acknowledged", delivered)
 			if shop == "south" {
@@ -215,7 +214,7 @@ func TestLinksFollowARenamedStore(t *testing.T) {
 		must(t, err)
 		_, err = store.AddLink(ctx, "latest", report)
 		must(t, err)
-		l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_plain"}, transfer.Export{Stream: "OBJ_files", To: "OBJ_all", ExportSettings: plan.ExportSettings{Prefix: "north"}})
+		l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_plain"}, transfer.Export{Stream: "OBJ_files", To: "OBJ_all", Prefix: "north"})
 		testwait.Until(t, "acknowledged", func() bool { x := l.Status().Exports; return x[0].Through == 3 && x[1].Through == 3 })
 		for bucket, name := range map[string]string{"plain": "latest", "all": "north.latest"} {
 			at, err := connect(t, h.node).ObjectStore(ctx, bucket)

@@ -83,7 +83,7 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 		"with a keep":     {export: transfer.Export{Subjects: []string{"a.*"}, ExportSettings: plan.ExportSettings{Keep: "1h"}}},
 		"client's stream": {transfer.Export{Subjects: []string{"a.*"}}, &jetstream.StreamConfig{}},
 		"interest":        {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
-		"kept interest":   {transfer.Export{Stream: "OWN", ExportSettings: plan.ExportSettings{Keep: "1h"}}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
+		"kept interest":   {transfer.Export{Stream: "OWN", Keep: "1h"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
 		"work queue":      {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
 	} {
 		subtest(t, name, func(t *testing.T) {
@@ -352,7 +352,7 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
-		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1h"}})
+		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: "1h"})
 		send(t, js, "a.1 a.2")
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}})
 		must(t, err)
@@ -398,7 +398,7 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
-		x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1h"}}
+		x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: "1h"}
 		l := configured(t, edge, h, timing, x)
 		send(t, js, "a.1 a.2 a.3")
 		testwait.Until(t, "acknowledged", through(l, 3))

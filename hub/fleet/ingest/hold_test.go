@@ -150,7 +150,7 @@ func TestFullEdge(t *testing.T) {
 			if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name}, MaxMsgs: 10}); err != nil {
 				t.Fatal(err)
 			}
-			exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, ExportSettings: plan.ExportSettings{OnFull: full}})
+			exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, OnFull: full})
 		}
 		slices.SortFunc(exports, func(a, b transfer.Export) int { return int(a.Stream[0]) - int(b.Stream[0]) })
 		addr := h.link.Addr().String()

@@ -318,12 +318,12 @@ func TestNamedHoldFollowsExport(t *testing.T) {
 			t.Fatal(err)
 		}
 		own, _ := edge.engine.Stream("OWN")
-		l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: plan.Reject}})
+		l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: plan.Reject})
 		if len(own.Holds()) != 1 {
 			t.Error("the link has started, and the stream holds nothing for it")
 		}
 		l.Close()
-		configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: plan.DropOldest}})
+		configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: plan.DropOldest})
 		for i := range uint64(3) {
 			if _, err := js.Publish(t.Context(), "a", nil); err != nil {
 				t.Fatalf("the former on_full still counts: %v", err)

@@ -70,7 +70,7 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 			js := connect(t, edge)
 			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
 			must(t, err)
-			l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"pos"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1h"}})
+			l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"pos"}, To: "PLANT", Keep: "1h"})
 			data := make([]byte, c.size)
 			for i := range uint64(c.msgs) {
 				_, err := js.Publish(t.Context(), "pos", data)
@@ -97,7 +97,7 @@ func TestOnFullAtEachLimit(t *testing.T) {
 			subtest(t, name+" "+string(onFull), func(t *testing.T) {
 				edge := c.start(t)
 				js := connect(t, edge)
-				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: onFull, Keep: "1h"}}},
+				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: onFull, Keep: "1h"}},
 					func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 				taken := uint64(0)
 				for data := make([]byte, c.size); taken < uint64(c.msgs); taken++ {
@@ -130,7 +130,7 @@ func TestKeepOnClientsStream(t *testing.T) {
 			cfg.Name, cfg.Subjects = "OWN", []string{"a"}
 			_, err := js.CreateStream(t.Context(), cfg)
 			must(t, err)
-			configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1s", Outbox: true}})
+			configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT", Keep: "1s", Outbox: true})
 			began := time.Now()
 			send(t, js, "a a")
 			arrive(t, h, "PLANT", "a a")
@@ -178,7 +178,7 @@ func TestOutbox(t *testing.T) {
 func TestShortDiskSparesSmallBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })
-		export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: plan.DropOldest}}},
+		export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: plan.DropOldest}},
 			func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 		js := connect(t, edge)
 		for range 20 {

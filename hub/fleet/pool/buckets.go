@@ -78,7 +78,7 @@ var errUnread = errors.New("it had no leader, so the list lacks its offline edge
 // fetchBuckets claims the tracker's role, and reads the key-value buckets of one kind from their leaders.
 func (l *Listener) fetchBuckets(ctx context.Context, kind bucketKind) (*buckets, error) {
 	o := l.m.o
-	b := &buckets{leaders: leaders{Options: o}, bucketKind: kind, l: l, fetched: map[string][]tracker.Record{}, exists: map[string]bool{}}
+	b := &buckets{Options: o, bucketKind: kind, l: l, fetched: map[string][]tracker.Record{}, exists: map[string]bool{}}
 	if b.Isolated() {
 		return nil, api.ErrClusterNotAvail
 	}

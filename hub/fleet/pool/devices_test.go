@@ -27,7 +27,7 @@ import (
 func (r *rig) tracker(i int) *registry.Registry { return r.Nodes[i].Node.Edges.Registry }
 
 func invitation(name string) registry.Request {
-	return registry.Request{Name: name, Rights: registry.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}
+	return registry.Request{Name: name, Streams: []string{"SALES"}, Valid: time.Hour}
 }
 
 // join redeems an invitation for a new device, and returns an option that gives an edge that

@@ -87,7 +87,7 @@ func (r *Registry) Collect(req CollectRequest, by admin.Caller) (done Collected,
 		var err error
 		event := Event{By: by, Command: "collect"}
 		if req.End {
-			done = Collected{Name: d.Name, Collection: Collection{Key: d.Collection.Key, Until: now}, Ended: true}
+			done = Collected{Name: d.Name, Key: d.Collection.Key, Until: now, Ended: true}
 			if !d.endCollection(&event, now) {
 				return nil, fmt.Errorf("no computer of %q is being collected: `hub edges history` shows when that has ended", d.Name)
 			}

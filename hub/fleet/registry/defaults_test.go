@@ -12,10 +12,10 @@ import (
 func TestConvertDefaults(t *testing.T) {
 	store := &memory{}
 	r := open(t, store)
-	rights := Rights{Plan: plan.Plan{Exports: []plan.Export{
-		{Subjects: []string{"a"}, To: "A", ExportSettings: plan.ExportSettings{Keep: "30d", DuplicateWindow: "2d"}},
+	rights := Rights{Exports: []plan.Export{
+		{Subjects: []string{"a"}, To: "A", Keep: "30d", DuplicateWindow: "2d"},
 		{Subjects: []string{"b"}, To: "B"},
-	}}}
+	}}
 	file := storedGroups{Groups: []Group{{Edges: []string{"le*"}, Rights: rights}}, Defaults: plan.ExportDefaults{Keep: "30d", DuplicateWindow: "2d"}}
 	for _, name := range []string{"leeds", "york"} {
 		if _, err := r.Invite(Request{Name: name, Rights: rights, Valid: time.Hour}); err != nil {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"petiole/internal/fleet/invite"
-	"petiole/internal/fleet/plan"
 	"petiole/node/ops/admin"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
@@ -50,7 +49,7 @@ func open(t *testing.T, s Store) *Registry {
 
 func invited(t *testing.T, b *Registry, name string, streams ...string) string {
 	t.Helper()
-	made, err := b.Invite(Request{Name: name, Rights: Rights{Streams: streams, Plan: plan.Plan{Exports: []invite.Export{{Stream: "S", To: "T"}}}}, Valid: 24 * time.Hour})
+	made, err := b.Invite(Request{Name: name, Streams: streams, Exports: []invite.Export{{Stream: "S", To: "T"}}, Valid: 24 * time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +178,7 @@ func TestReplace(t *testing.T) {
 	if _, err := b.Join("U1", invited(t, b, "store-1", "SALES")); err != nil {
 		t.Fatal(err)
 	}
-	i, err := b.Replace(Request{Name: "store-1", Rights: Rights{Streams: []string{"SALES"}}, Valid: time.Hour})
+	i, err := b.Replace(Request{Name: "store-1", Streams: []string{"SALES"}, Valid: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -287,7 +286,7 @@ func TestOldToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := []invite.Export{{Stream: "B", To: "B"}}
-	i, err := b.Replace(Request{Name: "store-1", Rights: Rights{Plan: plan.Plan{Exports: now}}, Valid: time.Hour})
+	i, err := b.Replace(Request{Name: "store-1", Exports: now, Valid: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -250,7 +250,7 @@ func (e *Edit) addExports(r, given *Rights) {
 		// If the export exists already, it keeps the options that the edit does not set, and those
 		// of its subjects that do not overlap the new ones.
 		same := sameExport(named)
-		x := plan.Export{Stream: named.Stream, ExportSettings: plan.ExportSettings{Prefix: given.Prefix}}
+		x := plan.Export{Stream: named.Stream, Prefix: given.Prefix}
 		if i := slices.IndexFunc(r.Exports, same); i >= 0 {
 			x = r.Exports[i]
 		} else if former, ok := retargeted(before, given.Exports, &named, given.Prefix); ok {

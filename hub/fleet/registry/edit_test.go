@@ -24,10 +24,10 @@ func exports(texts ...string) (r Rights) {
 	return r
 }
 
-func live(entries ...plan.Live) Rights { return Rights{Plan: plan.Plan{Live: entries}} }
+func live(entries ...plan.Live) Rights { return Rights{Live: entries} }
 
 func importing(text string) Rights {
-	return Rights{Plan: plan.Plan{Imports: []plan.Import{plan.ParseImport(text)}}}
+	return Rights{Imports: []plan.Import{plan.ParseImport(text)}}
 }
 
 func describe(r Rights) []string { return append(r.Plan.Lines(), r.Lines()...) }
@@ -156,11 +156,12 @@ func TestUnmatched(t *testing.T) {
 }
 
 func TestSucceed(t *testing.T) {
-	r := Rights{Prefix: "p", Streams: []string{"SALES"}, Plan: plan.Plan{
-		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "p", Origin: true, Keep: "7d"}}},
+	r := Rights{
+		Prefix: "p", Streams: []string{"SALES"},
+		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Prefix: "p", Origin: true, Keep: "7d"}},
 		Live:    []plan.Live{{Down: "cmd.>", Prefix: "p"}, {Up: "alarm", Prefix: "north", Priority: plan.High}},
 		Manage:  true,
-	}}
+	}
 	renamed := exports("pos.>=SALES")
 	renamed.Prefix, renamed.Exports[0].Prefix = "q", "q"
 	for want, c := range map[string]struct {
@@ -293,7 +294,7 @@ func TestUpdate(t *testing.T) {
 func TestUniqueToken(t *testing.T) {
 	b := open(t, &memory{})
 	request := func(name, account string) Request {
-		return Request{Name: name, Rights: Rights{Account: account}, Valid: time.Hour, UniqueToken: true}
+		return Request{Name: name, Account: account, Valid: time.Hour, UniqueToken: true}
 	}
 	_, err := b.Invite(request("a b", ""), request("a.b", ""))
 	refused(t, err, "would both be a_b")
@@ -311,7 +312,7 @@ func TestTokenInUse(t *testing.T) {
 	explicit := live(plan.Live{Down: "cmd.>", Prefix: "north"})
 	for _, uses := range []Rights{
 		live(plan.Live{Down: "cmd.>", Prefix: "a_b"}), importing("JOBS:jobs.shop-a_b.>"),
-		{Plan: plan.Plan{Manage: true}},
+		{Manage: true},
 		{Extra: plan.Rights{Subscribe: plan.Permission{Allow: []string{"a_b.>"}}}},
 	} {
 		b := open(t, &memory{})

@@ -84,7 +84,7 @@ func TestCollectionEnds(t *testing.T) {
 			}
 		}
 		p := plan.Plan{Exports: []plan.Export{{Stream: "S", To: "S"}, {Stream: "KV_a", To: "KV_a"}}, Manage: true}
-		token, err := b.Replace(Request{Name: "york", Rights: Rights{Plan: p}, Valid: 3 * collectFor})
+		token, err := b.Replace(Request{Name: "york", Plan: p, Valid: 3 * collectFor})
 		ok(token, err)
 		ok(b.Collect(CollectRequest{Edge: "york"}, admin.Caller{}))
 		time.Sleep(2 * collectFor)

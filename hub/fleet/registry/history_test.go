@@ -32,7 +32,7 @@ func TestHistory(t *testing.T) {
 		return clock
 	}
 	made, err := b.InviteMany("store", 400, func(name string) (Request, error) {
-		return Request{By: anna, Name: name, Rights: Rights{Streams: []string{"SALES", name}}, Valid: time.Hour}, nil
+		return Request{By: anna, Name: name, Streams: []string{"SALES", name}, Valid: time.Hour}, nil
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestHistoryInACluster(t *testing.T) {
 func TestHistoryOfASecondInvitation(t *testing.T) {
 	b := open(t, &memory{})
 	for _, stream := range []string{"A", "B"} {
-		if _, err := b.Invite(Request{Name: "a", Rights: Rights{Streams: []string{stream}}, Valid: time.Hour}); err != nil {
+		if _, err := b.Invite(Request{Name: "a", Streams: []string{stream}, Valid: time.Hour}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -56,7 +56,7 @@ func TestDottedNames(t *testing.T) {
 	} {
 		b := open(t, &memory{})
 		for _, name := range []string{"berlin", "berlin.mitte"} {
-			if _, err := b.Invite(Request{Name: name, Rights: Rights{Prefix: name}, Valid: time.Hour}); err != nil {
+			if _, err := b.Invite(Request{Name: name, Prefix: name, Valid: time.Hour}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -74,7 +74,7 @@ func TestDottedNames(t *testing.T) {
 func TestDottedNamesElsewhere(t *testing.T) {
 	request := func(name string, entry plan.Live) Request {
 		entry.Prefix = name
-		r := Request{Name: name, Rights: Rights{Prefix: name}, Valid: time.Hour, UniqueToken: true}
+		r := Request{Name: name, Prefix: name, Valid: time.Hour, UniqueToken: true}
 		r.Live = []plan.Live{entry}
 		return r
 	}

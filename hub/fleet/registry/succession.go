@@ -52,7 +52,7 @@ func (e *Edit) Readmit(r, given Rights) Rights {
 func (e *Edit) inheritOptions(given, r *Rights) {
 	inheritExceptions(given.Exports, r.Exports)
 	for i := range given.Exports {
-		x, former := &given.Exports[i], plan.Export{ExportSettings: plan.ExportSettings{Prefix: r.DefaultPrefix()}}
+		x, former := &given.Exports[i], plan.Export{Prefix: r.DefaultPrefix()}
 		if k := slices.IndexFunc(r.Exports, sameExport(*x)); k >= 0 {
 			former = r.Exports[k]
 		} else if moved, ok := retargeted(r.Exports, given.Exports, x, former.Prefix); ok {

@@ -16,7 +16,7 @@ func TestAckOutlastsTheEdgesUpgrade(t *testing.T) {
 		r.Judge()
 		return r.Edges[0].Verdict
 	}
-	had := fleet.Edge{Online: true, Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "SALES", Ledger: &l}}}, EdgeReport: fleet.EdgeReport{Clock: time.Minute}}
+	had := fleet.Edge{Online: true, Exports: []fleet.Export{{To: "SALES", Ledger: &l}}, Clock: time.Minute}
 	had.Acks = judged(had).Conditions.Acks()
 	for later, alarms := range map[time.Duration]bool{0: false, time.Second: true} {
 		is := had
@@ -61,7 +61,7 @@ func TestAckReachesTheEdgeAfterAReportHasOvertakenIt(t *testing.T) {
 		c.Unreceived = health.Unreceived{Stream: "CMD", Seqs: seqs}
 		return &fleet.Reported{Conditions: health.List{c}}
 	}
-	e := fleet.Edge{Online: true, EdgeReport: fleet.EdgeReport{Reported: reporting(2, "1-2")}}
+	e := fleet.Edge{Online: true, Reported: reporting(2, "1-2")}
 	e.Acks, _ = nextAcks(noon, &e, "")
 	e.Reported = reporting(3, "1-2 4")
 	if notice, due := ackNotice(&e); !due || len(notice.Acks) != 1 || notice.Acks[0].Unreceived.Seqs != "1-2" {

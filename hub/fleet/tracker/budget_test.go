@@ -26,7 +26,7 @@ func TestForgottenUse(t *testing.T) {
 	} {
 		now, is := noon.AddDate(0, step.now, 0), edge("shop", 0)
 		is.Online = true
-		is.Budget = &fleet.Budget{Budget: plan.Budget{Monthly: 1000}, Month: step.month, Used: step.used}
+		is.Budget = &fleet.Budget{Monthly: 1000, Month: step.month, Used: step.used}
 		e.observe(now, &is)
 		if forgotUse(now, &e.edge) != step.forgot {
 			t.Errorf("%+v: the hub remembers %+v", step, e.edge.MostUsed)

@@ -140,7 +140,7 @@ func (bs *completenessLogs) find(s shop, stream string) *completeness.Log {
 func (bs *completenessLogs) add(s shop, stream string) *completeness.Log {
 	b := bs.find(s, stream)
 	if b == nil {
-		b = &completeness.Log{Name: completeness.Name{Account: s.account, Stream: stream, Edge: s.name}}
+		b = &completeness.Log{Account: s.account, Stream: stream, Edge: s.name}
 		bs.byShop[s] = append(bs.byShop[s], b)
 		bs.store.written[b] = time.Time{}
 	}

@@ -32,7 +32,7 @@ func (bs *completenessLogs) followLinks(links []fleet.Edge) {
 		}
 		q := bs.links[idOf(e)]
 		if q == nil || !q.Connected.Equal(e.Connected) {
-			q = &question{Link: fleet.Link{Account: e.Account, Edge: e.ID, Connected: e.Connected}}
+			q = &question{Account: e.Account, Edge: e.ID, Connected: e.Connected}
 		}
 		q.shop, _ = bs.roster.shopOf(e)
 		up[idOf(e)] = q

@@ -12,7 +12,7 @@ func TestLinkAtAChange(t *testing.T) {
 	at := func(seconds int) time.Time { return change.Add(time.Duration(seconds) * time.Second) }
 	up := func(from int) *fleet.Edge { return &fleet.Edge{Connected: at(from), Online: true} }
 	ended := func(from, to int) *fleet.Edge { return &fleet.Edge{Connected: at(from), Seen: at(to)} }
-	earlier := &question{Link: fleet.Link{Connected: at(-60)}}
+	earlier := &question{Connected: at(-60)}
 	for name, c := range map[string]struct {
 		present  []*fleet.Edge
 		previous *question

@@ -147,7 +147,7 @@ func mergeActivity(now, connected time.Time, was, x *fleet.Export) {
 // retiredRow describes an export that the edge no longer reports, with the given counts.
 func retiredRow(was *fleet.Export, l fleet.Ledger) fleet.Export {
 	x := fleet.Export{
-		ExportReport: fleet.ExportReport{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Retired: true},
+		Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Retired: true,
 		ExportRecord: was.ExportRecord,
 	}
 	x.Accepted, x.Watched = false, time.Time{} // the hub expects nothing more

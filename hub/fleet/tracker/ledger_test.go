@@ -461,7 +461,7 @@ func TestReadingsLostToAnImage(t *testing.T) {
 		{"its restart", 4, 6, 100},
 	} {
 		is := edge("shop", 0)
-		is.Connected, is.Exports = noon.Add(time.Duration(s.connection)*time.Minute), []fleet.Export{{ExportReport: fleet.ExportReport{To: "SALES/raw", Key: ">SALES/raw", Epoch: 1}}}
+		is.Connected, is.Exports = noon.Add(time.Duration(s.connection)*time.Minute), []fleet.Export{{To: "SALES/raw", Key: ">SALES/raw", Epoch: 1}}
 		is.Exports[0].SetLedger(fleet.Ledger{Stored: s.open, Readings: fleet.Readings{Open: s.open}})
 		e.observe(noon, &is)
 		if l := e.edge.Exports[0].Counts(); l.Lost[fleet.EdgeRestored].Msgs != s.want || l.Acknowledged() != s.open+s.want {

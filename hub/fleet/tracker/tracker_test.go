@@ -91,8 +91,8 @@ func (h *hub) bucket(t testing.TB) jetstream.KeyValue {
 func edge(name string, waiting uint64) fleet.Edge {
 	return fleet.Edge{
 		Name: name, ID: "U" + strings.ToUpper(strings.ReplaceAll(name, " ", "")), Version: "1",
-		Exports:    []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "POS", To: "SALES", Waiting: waiting}}},
-		EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: 1 << 30}},
+		Exports: []fleet.Export{{Stream: "POS", To: "SALES", Waiting: waiting}},
+		Disk:    fleet.Disk{Free: 1 << 30},
 	}
 }
 
@@ -310,11 +310,11 @@ func TestLostOverConnections(t *testing.T) {
 		exports []fleet.Export
 		want    uint64
 	}{
-		{[]fleet.Export{{ExportReport: fleet.ExportReport{Lost: 5, Damaged: 2}}}, 5},
+		{[]fleet.Export{{Lost: 5, Damaged: 2}}, 5},
 		{[]fleet.Export{{Inferred: true}}, 5},
-		{[]fleet.Export{{ExportReport: fleet.ExportReport{Lost: 5, Damaged: 2}}}, 5},
+		{[]fleet.Export{{Lost: 5, Damaged: 2}}, 5},
 		{nil, 0},
-		{[]fleet.Export{{ExportReport: fleet.ExportReport{Lost: 6, Damaged: 2}}}, 6},
+		{[]fleet.Export{{Lost: 6, Damaged: 2}}, 6},
 	} {
 		is := fleet.Edge{Exports: s.exports}
 		e.observe(noon, &is)
@@ -327,10 +327,10 @@ func TestLostOverConnections(t *testing.T) {
 // The counts of messages that the hub's stream has rejected add up across reconnections and
 // restarts of the hub, in addition to the losses that the edge reports.
 func TestRejectedAddUp(t *testing.T) {
-	e := entry{edge: fleet.Edge{Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Lost: 5 + 4}, Rejected: 4}}}}
+	e := entry{edge: fleet.Edge{Exports: []fleet.Export{{Lost: 5 + 4, Rejected: 4}}}}
 	e.loadLosses()
 	for i, s := range []struct{ counted, want uint64 }{{2, 6}, {2, 6}, {0, 6}, {1, 7}} {
-		e.observe(noon, &fleet.Edge{Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Lost: 5 + s.counted}, Rejected: s.counted}}})
+		e.observe(noon, &fleet.Edge{Exports: []fleet.Export{{Lost: 5 + s.counted, Rejected: s.counted}}})
 		if x := e.edge.Exports[0]; x.Rejected != s.want || x.Lost != 5+s.want {
 			t.Errorf("step %d: %+v, want %d rejected and 5 more lost", i, x, s.want)
 		}
@@ -393,7 +393,7 @@ func TestManyEdges(t *testing.T) {
 	for i := range minutes {
 		h.edges = append([]fleet.Edge(nil), all...)
 		for j := i % 20; j < many; j += 20 {
-			h.edges[j].Exports = []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "POS", To: "SALES", Waiting: uint64(100 + i), Oldest: h.now.Add(-time.Hour)}}}
+			h.edges[j].Exports = []fleet.Export{{Stream: "POS", To: "SALES", Waiting: uint64(100 + i), Oldest: h.now.Add(-time.Hour)}}
 		}
 		h.edges = h.edges[i%7*10:]
 		h.pass(time.Minute, 20*time.Second)

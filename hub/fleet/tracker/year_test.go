@@ -61,7 +61,7 @@ func startYear(t *testing.T, first time.Time) *year {
 		s := &modelShop{Edge: e}
 		y.link(s)
 		y.shops = append(y.shops, s)
-		invited = append(invited, &registry.Device{Name: e.Name, Key: e.ID, Rights: registry.Rights{Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}}})
+		invited = append(invited, &registry.Device{Name: e.Name, Key: e.ID, Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}})
 	}
 	clustered := y.shops[len(y.shops)-1]
 	clustered.Site, clustered.Below = true, &fleet.Below{}

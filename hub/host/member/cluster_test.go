@@ -8,7 +8,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/nodetest"
@@ -33,7 +32,7 @@ func twoClusters(t *testing.T, configure func(*nodetest.Config)) (n, s *nodetest
 
 func limitTo(o *broker.Options, conns int) {
 	o.Users = []broker.User{{Name: "u", Password: "p", Account: "A"}}
-	o.Accounts = []broker.AccountOptions{{Account: accounts.Account{Name: "A"}, MaxConn: conns}}
+	o.Accounts = []broker.AccountOptions{{Name: "A", MaxConn: conns}}
 }
 
 func TestConnectionLimitCountsEverywhere(t *testing.T) {

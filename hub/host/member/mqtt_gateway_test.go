@@ -227,8 +227,8 @@ func TestMQTTRemoteStreamDoesNotAnswerOnResponseTopic(t *testing.T) {
 		near, far := startMQTTGateways(t, func(c *nodetest.Config) {
 			c.Engine.Accounts = map[string]jetstream.AccountLimits{"LINE": {}}
 			c.Broker.Accounts = []broker.AccountOptions{
-				{Account: accounts.Account{Name: "LINE", Exports: []accounts.Export{{Subject: "S.>", Service: true}}}},
-				{Account: accounts.Account{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "S.>", Service: true}}}},
+				{Name: "LINE", Exports: []accounts.Export{{Subject: "S.>", Service: true}}},
+				{Name: "OFFICE", Imports: []accounts.Import{{Account: "LINE", Subject: "S.>", Service: true}}},
 			}
 		})
 		cfg, _ := requests.NormalizeClustered(&api.StreamConfig{Name: "S", Subjects: []string{"S.>"}, Replicas: 1})

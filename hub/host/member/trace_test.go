@@ -99,8 +99,8 @@ func TestLatencyNamesRemoteResponder(t *testing.T) {
 		n, s := twoClusters(t, func(c *nodetest.Config) {
 			c.Broker.Users = []broker.User{{Name: "a", Password: "p", Account: "A"}, {Name: "b", Password: "p", Account: "B"}}
 			c.Broker.Accounts = []broker.AccountOptions{
-				{Account: accounts.Account{Name: "A", Exports: []accounts.Export{{Subject: "q.*", Service: true, Latency: accounts.Latency{Subject: "took", Sampling: 100}}}}},
-				{Account: accounts.Account{Name: "B", Imports: []accounts.Import{{Account: "A", Subject: "q.*", Service: true}}}},
+				{Name: "A", Exports: []accounts.Export{{Subject: "q.*", Service: true, Latency: accounts.Latency{Subject: "took", Sampling: 100}}}},
+				{Name: "B", Imports: []accounts.Import{{Account: "A", Subject: "q.*", Service: true}}},
 			}
 		})
 		reports, caller := must(n.Connect(0, nats.UserInfo("a", "p")).SubscribeSync("took")), n.Connect(0, nats.UserInfo("b", "p"))

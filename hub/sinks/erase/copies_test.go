@@ -15,7 +15,7 @@ func TestJudgeCopies(t *testing.T) {
 	sold := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
 	stored, now := sold.Add(day), sold.Add(5*day)
 	export := func(to string, r *fleet.ResidualCopies) fleet.Export {
-		return fleet.Export{ExportReport: fleet.ExportReport{To: to, ResidualCopies: r}}
+		return fleet.Export{To: to, ResidualCopies: r}
 	}
 	shop := func(exports ...fleet.Export) fleet.Edge {
 		return fleet.Edge{Name: "york", Online: true, Exports: exports}
@@ -49,8 +49,10 @@ func TestJudgeCopies(t *testing.T) {
 		"a site got them later":  {[]fleet.Edge{with(shop(gone), func(e *fleet.Edge) { e.Site = true })}, Expiring, stored.Add(8 * day)},
 		"two computers":          {[]fleet.Edge{shop(gone), shop(kept)}, Expiring, stored.Add(8 * day)},
 	} {
-		table := Table{Account: accounts.Global, Feeders: []string{"SALES", "NORTH"}}
-		table.Edges = []sink.EdgeCopies{{}, {Edge: "york", Latest: sold, Stored: stored}}
+		table := Table{
+			Account: accounts.Global, Feeders: []string{"SALES", "NORTH"},
+			Edges: []sink.EdgeCopies{{}, {Edge: "york", Latest: sold, Stored: stored}},
+		}
 		got := JudgeCopies(&table, time.Time{}, c.edges, now)
 		if len(got) != 1 || got[0].State != c.want || !got[0].Due.Equal(c.due) {
 			t.Errorf("%s: got %+v, want %s by %v", name, got, c.want, c.due)

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -73,13 +74,14 @@ const readReasons = "SELECT DISTINCT reason FROM {changes} WHERE name = $1"
 
 // readContent returns the query for all that may name a customer. The column raw is first, and an added column comes like a field of JSON.
 func (s searcher) readContent(columns columnTypes) string {
-	list := "raw, subject, headers::text, data::text"
+	var list strings.Builder
+	list.WriteString("raw, subject, headers::text, data::text")
 	for name := range columns {
 		if !slices.ContainsFunc(rowsShape.columns, func(c column) bool { return c.name == name }) {
-			list += ", (SELECT to_json(c.*)::text FROM (SELECT r." + quoteName(name) + ") c)"
+			list.WriteString(", (SELECT to_json(c.*)::text FROM (SELECT r." + quoteName(name) + ") c)")
 		}
 	}
-	return "SELECT " + list + s.expand(" FROM {table} r")
+	return "SELECT " + list.String() + s.expand(" FROM {table} r")
 }
 
 // CountText streams the rows and the reasons past the text.

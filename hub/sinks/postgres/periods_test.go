@@ -28,8 +28,8 @@ func testPeriods(f fixture) {
 	const odd = `O'Hara "{periods}" \ $1`
 	at := morning.Add(time.Microsecond)
 	all := sink.Periods{"ely": {{State: completeness.Waiting}}, odd: {
-		{Interval: completeness.Interval{Until: at}, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)), SignOff: completeness.SignOff{By: "admin", At: at, Reason: "');--"}},
-		{Interval: completeness.Interval{Since: at}, State: completeness.Waiting},
+		{Until: at, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)), By: "admin", At: at, Reason: "');--"},
+		{Since: at, State: completeness.Waiting},
 	}}
 	w, other := f.writer(Options{Table: "days"}), f.writer(Options{Table: "other days"})
 	for _, each := range []*writer{w, other} {
@@ -69,11 +69,11 @@ func testOldPeriods(f fixture) {
 		var list []completeness.Period
 		var since time.Time
 		for n := 1; n <= days; n++ {
-			list = append(list, completeness.Period{Interval: completeness.Interval{Since: since, Until: day(n)}, State: completeness.States[n%2]})
+			list = append(list, completeness.Period{Since: since, Until: day(n), State: completeness.States[n%2]})
 			since = day(n)
 		}
 		list[days-1].Until = mark
-		list = append(list, completeness.Period{Interval: completeness.Interval{Since: mark}, State: completeness.Waiting})
+		list = append(list, completeness.Period{Since: mark, State: completeness.Waiting})
 		all := sink.Periods{}
 		for shop := range shops {
 			all[fmt.Sprint("shop-", shop)] = list

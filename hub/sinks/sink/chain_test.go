@@ -236,8 +236,8 @@ func (c *chain) statements(engine *jetstream.Engine) completeness.Answer {
 	var list []completeness.Statement
 	for _, shop := range chainShops {
 		list = append(list, completeness.Statement{
-			Name: completeness.Name{Edge: shop}, Epoch: epochs[len(epochs)-1].ID, Watermarks: map[string]time.Time{"pc": now}, Closures: slices.Clone(c.closures[shop]),
-			Pending: []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: now}, State: completeness.Waiting}, Device: "pc"}},
+			Edge: shop, Epoch: epochs[len(epochs)-1].ID, Watermarks: map[string]time.Time{"pc": now}, Closures: slices.Clone(c.closures[shop]),
+			Pending: []completeness.Finding{{Since: now, State: completeness.Waiting, Device: "pc"}},
 		})
 	}
 	return completeness.Answer{Statements: map[string][]completeness.Statement{"": list}}
@@ -311,7 +311,7 @@ func (c *chain) sign(shop string) {
 	c.mu.Lock()
 	for _, p := range periods {
 		if p.State == completeness.Gap {
-			c.closures[shop] = append(c.closures[shop], completeness.Closure{Interval: p.Interval, SignOff: completeness.SignOff{By: "anna", At: completeness.Stamp(time.Now()), Reason: "training"}})
+			c.closures[shop] = append(c.closures[shop], completeness.Closure{Interval: p.Interval, By: "anna", At: completeness.Stamp(time.Now()), Reason: "training"})
 		}
 	}
 	c.mu.Unlock()

@@ -42,7 +42,7 @@ func (w *writer) newCheck() *check {
 		w:       w,
 		found:   newFindings(w.keeper.stored, localMidnight),
 		suspect: w.position.State.Periods.Suspect,
-		cursor:  cursor{stream: w.stream},
+		stream:  w.stream,
 	}
 	c.moveTo(w.position.Sequence)
 	return c

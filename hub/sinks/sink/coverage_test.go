@@ -22,7 +22,7 @@ func hours(since, until int) completeness.Interval {
 }
 
 func finding(since, until int, state completeness.State, cause completeness.Cause) completeness.Finding {
-	return completeness.Finding{Period: completeness.Period{Interval: hours(since, until), State: state, Cause: cause}, Found: hour(max(since, until))}
+	return completeness.Finding{Interval: hours(since, until), State: state, Cause: cause, Found: hour(max(since, until))}
 }
 
 // marked returns the statement of a computer that has answered up to an hour.
@@ -39,7 +39,7 @@ func endedAt(h int, findings ...completeness.Finding) completeness.Statement {
 }
 
 func signedAt(h int, s completeness.Statement, v completeness.Interval) completeness.Statement {
-	s.Closures = append(s.Closures, completeness.Closure{Interval: v, SignOff: completeness.SignOff{By: "admin", At: hour(h), Reason: "\x00"}})
+	s.Closures = append(s.Closures, completeness.Closure{Interval: v, By: "admin", At: hour(h), Reason: "\x00"})
 	return s
 }
 
@@ -296,7 +296,7 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 		},
 		"0.5 has missed messages": func(o *oneShop) {
 			o.at(2, "complete 2 waiting", marked("pc", 2))
-			p := Position{Counts: Counts{Missed: 1}}
+			p := Position{Missed: 1}
 			p.beginCoverage(true, hour(4))
 			o.coverage = p.State.Periods
 			o.sheet = o.verified()

@@ -37,13 +37,13 @@ func (r *record) split(t testing.TB) completeness.Statement {
 }
 
 func (r *record) lose(since, until time.Time) completeness.Interval {
-	gap := completeness.Period{Interval: completeness.Interval{Since: since, Until: until}, State: completeness.Gap, Cause: completeness.ReusedID, Missing: new(uint64(2))}
+	gap := completeness.Period{Since: since, Until: until, State: completeness.Gap, Cause: completeness.ReusedID, Missing: new(uint64(2))}
 	r.Gaps = append(slices.Clip(r.Gaps), completeness.Finding{Period: gap, Found: until})
 	return gap.Interval
 }
 
 func (r *record) sign(v completeness.Interval, at time.Time) {
-	r.Closures = append(slices.Clip(r.Closures), completeness.Closure{Interval: v, SignOff: completeness.SignOff{By: "anna", At: at, Reason: "keyed in"}})
+	r.Closures = append(slices.Clip(r.Closures), completeness.Closure{Interval: v, By: "anna", At: at, Reason: "keyed in"})
 }
 
 // A sink that skips the heads writes the same periods as one that reads whole completeness logs each time.
@@ -91,7 +91,7 @@ func TestHeadsChangeNoPeriods(t *testing.T) {
 			case n == 32:
 				b.silent = map[string]string{"us": "cut"}
 			case n == 33:
-				b.omissions = []completeness.Omission{{Name: completeness.Name{Edge: "ely"}, Cause: completeness.MistypedSource, Since: earlier}}
+				b.omissions = []completeness.Omission{{Edge: "ely", Cause: completeness.MistypedSource, Since: earlier}}
 			case n == 34:
 				epoch = 2
 			case n == 35:
@@ -177,8 +177,10 @@ func BenchmarkRoundOfMarks(b *testing.B) {
 // Earlier releases take the digest of what package json gives.
 func TestDigestIsThatOfTheRows(t *testing.T) {
 	const odd = "<O'Hara> \"\\\u2028\té"
-	signed := completeness.Period{Interval: hours(0, 2), State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(7))}
-	signed.SignOff = completeness.SignOff{By: odd, At: hour(3).Add(time.Microsecond), Reason: odd}
+	signed := completeness.Period{
+		Interval: hours(0, 2), State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(7)),
+		SignOff: completeness.SignOff{By: odd, At: hour(3).Add(time.Microsecond), Reason: odd},
+	}
 	for _, all := range []Periods{{}, {odd: {signed, {Interval: hours(2, 0), State: completeness.Waiting}}, "": {{State: completeness.Complete}}}} {
 		doc, _ := json.Marshal(all.Rows(all.Edges()))
 		if want := fmt.Sprintf("%.12x", sha256.Sum256(append(doc, '\n'))); all.digest() != want {
@@ -218,9 +220,9 @@ func TestEditsOfThePeriodsAreNoticed(t *testing.T) {
 		wantMended(true)
 
 		edit()
-		c.Periods(c.Context(), completeness.Request{Interval: completeness.Interval{Since: time.Now().Add(-time.Minute)}, Fresh: true})
+		c.Periods(c.Context(), completeness.Request{Since: time.Now().Add(-time.Minute), Fresh: true})
 		wantMended(false)
-		c.Periods(c.Context(), completeness.Request{Interval: completeness.Interval{Until: time.Unix(0, 0)}, Fresh: true})
+		c.Periods(c.Context(), completeness.Request{Until: time.Unix(0, 0), Fresh: true})
 		wantMended(true)
 	})
 }

@@ -11,8 +11,10 @@ func TestOnlyRowsDateTheLastRow(t *testing.T) {
 		rows uint64
 		want time.Time
 	}{{5, time.Time{}}, {6, second}, {6, second}} {
-		pos := Position{Stream: "S", Time: time.Unix(int64(i), 0)}
-		pos.Written = step.rows
+		pos := Position{
+			Stream: "S", Time: time.Unix(int64(i), 0),
+			Written: step.rows,
+		}
 		p.setPosition(&pos)
 		if !p.lastRow.Equal(step.want) {
 			t.Errorf("position %d: %v, want %v", i, p.lastRow, step.want)

@@ -9,7 +9,7 @@ import (
 func TestPeriodsShowOmissions(t *testing.T) {
 	const mistyped = "complete 2 waiting:mistyped_target"
 	of := func(cause completeness.Cause, stream string) []completeness.Omission {
-		return []completeness.Omission{{Name: completeness.Name{Edge: "ely", Stream: stream}, Cause: cause, Since: hour(2)}}
+		return []completeness.Omission{{Edge: "ely", Stream: stream, Cause: cause, Since: hour(2)}}
 	}
 	for name, run := range map[string]func(o *oneShop){
 		"the rows vanish with it, also after a refill": func(o *oneShop) {

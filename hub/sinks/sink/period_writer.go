@@ -171,8 +171,7 @@ func (k *periodWriter) advance(ctx context.Context) error {
 	if checkDue && !counted { // nothing is proven before the check has ended
 		return nil
 	}
-	for i := len(k.waiting) - 1; i >= 0; i-- {
-		due := k.waiting[i]
+	for i, due := range slices.Backward(k.waiting) {
 		written := due.last <= k.w.position.Sequence
 		if written && counted {
 			k.waiting = k.waiting[i+1:]

@@ -57,10 +57,10 @@ func PeriodsOf(rows []PeriodRow) Periods {
 	all := Periods{}
 	for _, r := range rows {
 		p := completeness.Period{
-			Interval: completeness.Interval{Since: parseTime(r.Since), Until: parseTime(r.Until)},
-			State:    r.State,
-			Cause:    orZero(r.Cause),
-			SignOff:  completeness.SignOff{By: orZero(r.ClosedBy), At: parseTime(orZero(r.ClosedAt)), Reason: orZero(r.Reason)},
+			Since: parseTime(r.Since), Until: parseTime(r.Until),
+			State: r.State,
+			Cause: orZero(r.Cause),
+			By:    orZero(r.ClosedBy), At: parseTime(orZero(r.ClosedAt)), Reason: orZero(r.Reason),
 		}
 		if r.Missing != nil {
 			p.Missing = new(uint64(*r.Missing))

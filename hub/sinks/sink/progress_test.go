@@ -6,12 +6,11 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
-	"petiole/storage"
 )
 
 func TestWaitingAfterARestart(t *testing.T) {
 	p := progress{now: func() time.Time { return noon }, memo: Memo{Identity: "a", Last: 100, Sequence: 100, Committed: noon}}
-	p.setReplica(&replica{State: storage.State{First: 1, Last: 102, Msgs: 102}, identity: "a", config: &api.StreamConfig{}})
+	p.setReplica(&replica{First: 1, Last: 102, Msgs: 102, identity: "a", config: &api.StreamConfig{}})
 	for _, want := range []uint64{2, 102} {
 		var s fleet.Sink
 		p.describe(&s, 0)

@@ -60,8 +60,8 @@ func (w *writer) newVanishedCheck() *vanishedCheck {
 	return &vanishedCheck{
 		w:      w,
 		found:  newFindings(w.keeper.stored, localMidnight),
-		cursor: cursor{stream: w.stream, next: due.First},
-		last:   due.Last,
+		stream: w.stream, next: due.First,
+		last: due.Last,
 	}
 }
 

@@ -105,7 +105,7 @@ func (l timeline) rewrite(decide func(t time.Time, old completeness.Period) comp
 }
 
 func cutAt(t time.Time) completeness.Period {
-	return completeness.Period{Interval: completeness.Interval{Since: t}}
+	return completeness.Period{Since: t}
 }
 
 // takeBack makes the final time after since wait.
@@ -197,7 +197,7 @@ type evidence struct {
 
 // follow joins the stored periods with the completeness logs. lost is the time of the sink's latest loss.
 func (l timeline) follow(e *evidence, lost time.Time) timeline {
-	blank := completeness.Statement{Findings: []completeness.Finding{{Period: completeness.Period{State: completeness.Complete}}}, Closures: e.closures}
+	blank := completeness.Statement{Findings: []completeness.Finding{{State: completeness.Complete}}, Closures: e.closures}
 	own := timeline(completeness.Periods([]completeness.Statement{blank}, l.ownGaps(e, lost)...))
 	return l.rewrite(func(t time.Time, old completeness.Period) completeness.Period {
 		said, gap := e.periods.at(t), own.at(t)

@@ -398,9 +398,7 @@ func TestIndexConcurrent(t *testing.T) {
 	_ = x.Insert("a.b", "", -1)
 	var wg sync.WaitGroup
 	for g := range 4 {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			c := NewCache(&x, 16, nil)
 			for i := range 2000 {
 				v := g*10000 + i
@@ -413,7 +411,7 @@ func TestIndexConcurrent(t *testing.T) {
 					t.Errorf("removed subscription is found")
 				}
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	if x.Len() != 1 {

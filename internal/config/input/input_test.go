@@ -112,7 +112,7 @@ func TestDenied(t *testing.T) {
 		denies := func(s string) bool {
 			return len(plan.Merge(own, &plan.Plan{Exports: []plan.Export{{Subjects: []string{s}, To: "S"}}}).Exports) == 0
 		}
-		for _, s := range strings.Fields(covered) {
+		for s := range strings.FieldsSeq(covered) {
 			if !denies(s) {
 				t.Errorf("%q denies %q, but not %q", typed, own.Deny, s)
 			}

@@ -28,7 +28,7 @@ func TestAdopt(t *testing.T) {
 		s.adopt(pc)
 		pc.lose(fleet.Dropped, 1)
 		s.step("unknown 1 gap:dropped:1 2 waiting")
-		s.Close(Closure{Interval: Interval{Since: start}, SignOff: SignOff{"admin", s.now, "compared"}, Unknown: true})
+		s.Close(Closure{Since: start, SignOff: SignOff{"admin", s.now, "compared"}, Unknown: true})
 		s.step("unknown 0 closed:unproven 1 gap:dropped:1 2 complete 3 waiting")
 	})
 	scenario(t, "a swap has left a backlog", func(s *shop, pc *computer) {

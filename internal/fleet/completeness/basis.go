@@ -75,7 +75,7 @@ func (s Statement) signedFindings() []Finding {
 // exceptions returns the findings that head office needs, of a part of each statement.
 func (s *Supply) exceptions(part func(Statement) Statement) (list []Finding) {
 	if s.Indirect {
-		list = append(list, Finding{Period: Period{State: Unknown, Cause: Indirect}})
+		list = append(list, Finding{State: Unknown, Cause: Indirect})
 	}
 	for _, st := range s.Statements {
 		for _, f := range part(st).signedFindings() {

@@ -110,7 +110,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 	} {
 		tierScenario(t, "only a later signature closes unknown"+cause, func(x *tiers) {
 			sign := func() {
-				x.office.Close(Closure{Interval: Interval{Until: x.office.now}, SignOff: SignOff{"admin", x.office.now, "compared"}, Waiting: true})
+				x.office.Close(Closure{Until: x.office.now, SignOff: SignOff{"admin", x.office.now, "compared"}, Waiting: true})
 			}
 			sign()
 			x.more = more
@@ -131,7 +131,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		x.step("complete 2 waiting")
 		x.gateway.Online, x.plant.Lines[0].Watermarks = false, x.plant.Lines[0].Watermarks[:1]
 		x.step("complete 2 waiting")
-		x.more.Statements = []Statement{{Pending: []Finding{{Period: Period{State: Waiting}, Device: "new"}}}}
+		x.more.Statements = []Statement{{Pending: []Finding{{State: Waiting, Device: "new"}}}}
 		x.step("waiting:returned")
 		x.more = Supply{}
 		x.gateway.link()
@@ -188,7 +188,7 @@ func TestCondensingImprovesNoTime(t *testing.T) {
 	for range 500 {
 		since := start.Add(time.Duration(r.IntN(10000)) * time.Hour)
 		state, cause := []State{Complete, Closed, Gap}[r.IntN(3)], []Cause{Replaced, Uncounted}[r.IntN(2)]
-		list = append(list, Finding{Period: Period{Interval: Interval{since, since.Add(9 * time.Hour)}, State: state, Cause: cause}})
+		list = append(list, Finding{Interval: Interval{since, since.Add(9 * time.Hour)}, State: state, Cause: cause})
 	}
 	short := condense(slices.Clone(list), maxBasis)
 	for _, f := range list {
@@ -208,8 +208,10 @@ func TestSenselessPeriodsAreUnknown(t *testing.T) {
 
 func TestSiteBlamesOnlyAnEdgeThatIsSlow(t *testing.T) {
 	waits := func(edge string, d Delay) Statement {
-		s := Statement{Delay: d, Pending: []Finding{{Period: Period{Interval: Interval{Since: start}, State: Waiting}}}}
-		s.Edge = edge
+		s := Statement{
+			Delay: d, Pending: []Finding{{Since: start, State: Waiting}},
+			Edge: edge,
+		}
 		return s
 	}
 	asked := Delay{Text: "asked", Brief: true}

@@ -9,7 +9,7 @@ import (
 
 func TestDetourThatNoScanHasSeen(t *testing.T) {
 	other := func(stored uint64, retired bool) []fleet.Export {
-		x := fleet.Export{ExportReport: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALSE", Key: ">SALSE", Retired: retired}}
+		x := fleet.Export{Subjects: []string{"pos.>"}, To: "SALSE", Key: ">SALSE", Retired: retired}
 		x.SetLedger(fleet.Ledger{Stored: stored})
 		return []fleet.Export{x}
 	}

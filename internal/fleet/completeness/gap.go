@@ -22,7 +22,7 @@ func (b *Log) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
 	until := fleet.Later(now, since.Add(time.Microsecond))
 	p := Period{Interval: Interval{since, until}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
 	b.Touch(Event)
-	return gap{Finding: Finding{Period: p, Found: b.foundAt(now), Device: l.Device}}
+	return gap{Period: p, Found: b.foundAt(now), Device: l.Device}
 }
 
 // suspect opens a gap for an accident of the whole computer. An export that had ended before had nothing to lose.

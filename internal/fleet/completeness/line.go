@@ -161,7 +161,7 @@ func (b *Log) finish(l *Line, how end, at time.Time) {
 func (b *Log) reopen(now time.Time, l *Line) {
 	if s := l.Signed; s != nil {
 		b.Closures = append(b.Closures, Closure{Interval: s.Interval, SignOff: s.SignOff, Waiting: true})
-		b.add(gap{Finding: Finding{Period: Period{Interval: s.Interval, State: Complete, Cause: s.Cause}, Device: l.Device}})
+		b.add(gap{Interval: s.Interval, State: Complete, Cause: s.Cause, Device: l.Device})
 	}
 	l.End, l.Signed, l.Stopped, l.Returned = "", nil, time.Time{}, now
 	b.Touch(Event)

@@ -63,7 +63,7 @@ func exportTo(stream string) []plan.Export {
 }
 
 func (s *shop) join(device string) *computer {
-	pc := &computer{shop: s, Edge: fleet.Edge{ID: device, KnowsRules: true}, row: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALES", Key: ">SALES", Epoch: 1}}
+	pc := &computer{shop: s, ID: device, KnowsRules: true, row: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALES", Key: ">SALES", Epoch: 1}}
 	pc.row.Audit = &fleet.Audit{}
 	pc.Watermarking = fleet.Watermarking{Whole: true}
 	s.plan.Device, s.plan.Joined, s.stream.Shares[device] = device, s.now, 0
@@ -122,7 +122,7 @@ func (s *shop) scan() {
 			pc.answer()
 		}
 		if pc.Online || pc.ended {
-			x := fleet.Export{ExportReport: pc.row, ExportRecord: fleet.ExportRecord{Accepted: !pc.row.Retired}}
+			x := fleet.Export{ExportReport: pc.row, Accepted: !pc.row.Retired}
 			x.SetLedger(pc.ledger)
 			x.Arrivals = pc.arrivals
 			pc.Exports, pc.ended = []fleet.Export{x}, false

@@ -12,7 +12,7 @@ import (
 
 // closeWaiting does what `hub reconcile NAME --close` does.
 func (s *shop) closeWaiting() {
-	s.Close(Closure{Interval: Interval{Until: s.now}, SignOff: SignOff{"admin", s.now, "was shut"}, Waiting: true})
+	s.Close(Closure{Until: s.now, SignOff: SignOff{"admin", s.now, "was shut"}, Waiting: true})
 }
 
 // eachSignature runs a scenario for each kind of sign-off. The computer has left at 01:00, and its time is closed up to 04:00.

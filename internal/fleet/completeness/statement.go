@@ -71,7 +71,7 @@ func (b *Log) ofLines() Statement {
 	} else if last := b.lastEnded(); last != nil {
 		s.Delay = Delay{Text: "the stream does not show the last messages", Brief: b.epoch != 0}
 		s.Unexported = last.End == unexported && (last.Out.IsZero() || !last.Invited.IsZero())
-		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{Since: last.Reached}, State: Complete, Cause: Ended}})
+		s.Findings = append(s.Findings, Finding{Since: last.Reached, State: Complete, Cause: Ended})
 	}
 	return s
 }
@@ -101,7 +101,7 @@ func (l *Line) describe(s *Statement) {
 		s.Watermarks[l.Device] = through
 	}
 	if proven := fleet.Later(l.Proven, l.Since); proven.Before(through) {
-		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{proven, through}, State: Assumed}})
+		s.Findings = append(s.Findings, Finding{Interval: Interval{proven, through}, State: Assumed})
 	}
 	s.Site = s.Site || l.Below != nil || l.link.site
 	if l.Signed != nil {
@@ -110,7 +110,7 @@ func (l *Line) describe(s *Statement) {
 	for _, g := range l.gaps() {
 		s.Pending = append(s.Pending, g.Finding)
 	}
-	rest := Finding{Period: Period{Interval: Interval{Since: through}, State: Waiting, Reopens: l.reopened()}, Device: l.Device}
+	rest := Finding{Since: through, State: Waiting, Reopens: l.reopened(), Device: l.Device}
 	if l.Lack != nil && l.over() {
 		rest.Since = l.Reached
 	}
@@ -152,11 +152,11 @@ func (l *Line) delay() Delay {
 func mergeFindings(statements []Statement) (all []Finding) {
 	speaks := func(s Statement) bool { return len(s.Watermarks)+len(s.Pending)+len(s.Findings) > 0 }
 	if !slices.ContainsFunc(statements, speaks) {
-		return []Finding{{Period: Period{State: Unknown}}}
+		return []Finding{{State: Unknown}}
 	}
 	unknown := func(since, until time.Time) {
 		if since.Before(until) {
-			all = append(all, Finding{Period: Period{Interval: Interval{since, until}, State: Unknown}})
+			all = append(all, Finding{Interval: Interval{since, until}, State: Unknown})
 		}
 	}
 	for i := range statements {

@@ -51,7 +51,7 @@ func TestSubjectsThatArePutBack(t *testing.T) {
 				s.export(words)
 			}
 			lost := unstored.TimedCount{Msgs: 5, First: start.Add(30 * time.Minute), Last: start.Add(150 * time.Minute)}
-			pc.row.Audit = &fleet.Audit{Misses: []fleet.Miss{{MissKind: fleet.MissKind{Cause: fleet.NoStream, Early: true}, TimedCount: lost}}}
+			pc.row.Audit = &fleet.Audit{Misses: []fleet.Miss{{Cause: fleet.NoStream, Early: true, TimedCount: lost}}}
 			s.step(c.want)
 			if noted := s.Undue != (Interval{}); noted != (c.want == note) {
 				s.t.Errorf("the note is %v", s.Undue)

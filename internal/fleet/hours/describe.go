@@ -24,22 +24,22 @@ func (c *Calendar) describeZone(now time.Time) string {
 	t := now.In(c.Zone)
 	offset := t.Format(layout)
 	text := fmt.Sprintf("%s is %s", c.Zone, offset)
-	changes := ""
+	var changes strings.Builder
 	for {
 		_, t = t.ZoneBounds()
 		if t.IsZero() || t.After(now.AddDate(1, 0, 0)) {
 			break
 		}
 		if next := t.Format(layout); next != offset {
-			changes += fmt.Sprintf(", from %s %s", t.Format(time.DateOnly), next)
+			fmt.Fprintf(&changes, ", from %s %s", t.Format(time.DateOnly), next)
 			offset = next
 		}
 		t = t.Add(2 * oneDay) // package time also reports a bound at the end of a year, and may repeat it
 	}
-	if changes == "" {
+	if changes.String() == "" {
 		return text + " all year, without summer time"
 	}
-	return text + changes
+	return text + changes.String()
 }
 
 // describeWeek returns a line for each set of weekdays with the same usual hours.

@@ -76,7 +76,7 @@ func (i Import) AllOrders() string { return subject.Token(i.Filter, 0) + ".>" }
 func (i Import) Receipts() Export {
 	stream := ReceiptsStream(i.Stream)
 	keep := DurationOf(i.Orders.Within.Value() + receiptsKept)
-	return Export{Stream: stream, To: stream, ExportSettings: ExportSettings{Origin: true, Keep: keep, OnFull: Reject}}
+	return Export{Stream: stream, To: stream, Origin: true, Keep: keep, OnFull: Reject}
 }
 
 // OrderImports returns the plan's imports of orders.

@@ -11,7 +11,7 @@ import (
 
 func shop() *Plan {
 	return &Plan{
-		Exports: []Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: ExportSettings{Prefix: "{name}"}}},
+		Exports: []Export{{Subjects: []string{"pos.>"}, To: "SALES", Prefix: "{name}"}},
 		Imports: []Import{{Stream: "KV_CONFIG", Filter: "{name}.>"}, {Stream: "JOBS", Filter: "jobs.{n}.>"}},
 		Live:    []Live{{Up: "alarm.>", Prefix: "{name}"}, {Down: ">", Prefix: "{name}"}, {Broadcast: "news.>"}},
 		Manage:  true,

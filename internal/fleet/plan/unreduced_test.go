@@ -8,7 +8,7 @@ import (
 
 func TestRawToIsChecked(t *testing.T) {
 	export := func(subject, to, rule, rawTo string) Export {
-		return Export{Subjects: []string{subject}, To: to, ExportSettings: ExportSettings{Reduce: rule, RawTo: rawTo}}
+		return Export{Subjects: []string{subject}, To: to, Reduce: rule, RawTo: rawTo}
 	}
 	both := export("a.>", "A", "changes", "RAW")
 	for _, c := range []struct {
@@ -33,7 +33,7 @@ func TestRawToIsChecked(t *testing.T) {
 }
 
 func TestReceiptsBypassNoRule(t *testing.T) {
-	p := Plan{Exports: []Export{{Subjects: []string{"plant.>"}, To: "TEMPS", ExportSettings: ExportSettings{Reduce: "every=1h"}}}}
+	p := Plan{Exports: []Export{{Subjects: []string{"plant.>"}, To: "TEMPS", Reduce: "every=1h"}}}
 	p.AddOrders(OrdersImport("orders.gw", Orders{To: "cmd.{user}.>", Within: "3d"}))
 	if warnings := p.RuleBypasses(); len(warnings) > 0 {
 		t.Errorf("got %q", warnings)

@@ -51,10 +51,10 @@ func TestOptionOfTheNextVersion(t *testing.T) {
 		plan Plan
 		want string
 	}{
-		"export":  {Plan{Exports: []Export{{}, {ExportSettings: ExportSettings{Priority: "high"}}}}, "priority"},
+		"export":  {Plan{Exports: []Export{{}, {Priority: "high"}}}, "priority"},
 		"import":  {Plan{Imports: []Import{{Priority: "high"}}}, "priority"},
 		"live":    {Plan{Live: []Live{{Priority: "high"}}}, "priority"},
-		"without": {Plan{Exports: []Export{{ExportSettings: ExportSettings{Keep: "1d"}}}}, ""},
+		"without": {Plan{Exports: []Export{{Keep: "1d"}}}, ""},
 	} {
 		for version, want := range map[Version]string{0: c.want, Oldest: c.want, next: ""} {
 			if got := c.plan.Beyond(version); got != want {

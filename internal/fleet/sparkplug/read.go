@@ -52,9 +52,9 @@ type Reader struct {
 
 // Read returns the tags of a birth's or a data message's payload. It may return tags beside an error.
 func (r *Reader) Read(b *Birth, payload []byte) ([]Tag, error) {
-	*r = Reader{Good: r.Good, decoder: decoder{good: r.Good}, birth: b, tags: r.tags[:0], numbers: r.numbers[:0]}
+	*r = Reader{Good: r.Good, good: r.Good, birth: b, tags: r.tags[:0], numbers: r.numbers[:0]}
 	r.time = timeOr(r.header(payload), 0)
-	r.read(payload, scope{Tag: Tag{Time: r.time}})
+	r.read(payload, scope{Time: r.time})
 	if r.err != nil {
 		clear(r.tags)
 		return nil, r.err

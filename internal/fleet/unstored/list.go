@@ -44,10 +44,10 @@ func Open(r Record, now time.Time) *List {
 		l.entries[e.Key] = &e
 	}
 	for _, k := range r.Active {
-		l.count(Entry{Key: k, TimedCount: TimedCount{Uncounted: 1, First: now, Last: now}})
+		l.count(Entry{Key: k, Uncounted: 1, First: now, Last: now})
 	}
 	if !r.Flagged.IsZero() {
-		l.count(Entry{Key: Key{Subject: ">", Cause: Crashed, Acknowledged: true}, TimedCount: TimedCount{Uncounted: 1, First: r.Flagged, Last: now}})
+		l.count(Entry{Subject: ">", Cause: Crashed, Acknowledged: true, Uncounted: 1, First: r.Flagged, Last: now})
 	}
 	return l
 }

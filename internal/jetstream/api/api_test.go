@@ -92,7 +92,7 @@ func TestErrors(t *testing.T) {
 
 func TestInfoEmbedding(t *testing.T) {
 	b, err := json.Marshal(&StreamCreateResponse{
-		Response: Response{Type: TypeStreamCreate}, DidCreate: true,
+		Type: TypeStreamCreate, DidCreate: true,
 		StreamInfo: &StreamInfo{Config: StreamConfig{Name: "S"}, Created: time.Unix(1, 0).UTC()},
 	})
 	if err != nil {

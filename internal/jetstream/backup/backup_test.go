@@ -29,7 +29,7 @@ func sectionOf(b []byte) *io.SectionReader {
 }
 
 func TestRestore_RefusesForgedPositions(t *testing.T) {
-	good := command.LoadedExport{Edge: "E", Position: command.Position{Incarnation: 1, Through: 1}}
+	good := command.LoadedExport{Edge: "E", Incarnation: 1, Through: 1}
 	with := func(change func(*command.LoadedExport)) []byte {
 		x := good
 		change(&x)
@@ -53,7 +53,7 @@ func TestRestore_RefusesForgedPositions(t *testing.T) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
-	faulty := command.LoadedExport{Edge: "F", Position: command.Position{Incarnation: 1 << 63}}
+	faulty := command.LoadedExport{Edge: "F", Incarnation: 1 << 63}
 	var got []command.LoadedExport
 	must(0, decodePositions(sectionOf(must(encodePositions([]command.LoadedExport{faulty, good}))), func(x command.LoadedExport) error {
 		got = append(got, x)

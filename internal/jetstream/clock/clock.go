@@ -157,8 +157,7 @@ func (c *Ages) Since(then, aged int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	end := aged
-	for i := len(c.Saved.Offsets) - 1; i >= 0; i-- {
-		t := c.Saved.Offsets[i]
+	for _, t := range slices.Backward(c.Saved.Offsets) {
 		if at := t.Aged + then - t.Wall; then >= t.Wall && at <= end+int64(LogEvery) {
 			return time.Duration(aged - min(at, end))
 		}

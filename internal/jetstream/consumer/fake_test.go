@@ -76,8 +76,8 @@ func (s *fakeStore) TryNext(f storage.Filter, seq uint64) (storage.Message, erro
 }
 
 func (s *fakeStore) LoadLast(pattern string, limit uint64) (storage.Message, error) {
-	for i := len(s.msgs) - 1; i >= 0; i-- {
-		if m := s.msgs[i]; (limit == 0 || m.Seq <= limit) && storage.MatchSubject(pattern, m.Subject) {
+	for _, m := range slices.Backward(s.msgs) {
+		if (limit == 0 || m.Seq <= limit) && storage.MatchSubject(pattern, m.Subject) {
 			return m, nil
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 	"time"
 
@@ -325,10 +326,8 @@ func validateFilters(cfg *api.ConsumerConfig) *api.Error {
 	if cfg.FilterSubject != "" && len(cfg.FilterSubjects) > 0 {
 		return api.ErrConsumerDuplicateFilterSubjects
 	}
-	for _, f := range cfg.FilterSubjects {
-		if f == "" {
-			return api.ErrConsumerEmptyFilter
-		}
+	if slices.Contains(cfg.FilterSubjects, "") {
+		return api.ErrConsumerEmptyFilter
 	}
 	fs := cfg.Filters()
 	for _, f := range fs {

@@ -317,10 +317,10 @@ func TestOneCopyAtTheHighestQoS(t *testing.T) {
 	q.publish("$a.b", Envelope{QoS: 1})
 	equal(t, "in flight", q.flights("c"), []Flight{{Number: 1, Seq: 1, Packet: 1, QoS: 2}, {Number: 2, Seq: 2, Packet: 2, QoS: 1}})
 	own := []byte("NATS/1.0\r\n" + mqttheader.Origin + ": " + Origin("c") + "\r\n\r\n")
-	d := Delivery{Message: Message{Subject: "a.b", Header: own}}
+	d := Delivery{Subject: "a.b", Header: own}
 	q.Get("c").Mark(&d, "")
 	equal(t, "delivery", d, Delivery{Message: d.Message, IDs: []uint32{3, 7}, RetainAsPublished: true})
-	d = Delivery{Message: Message{Subject: "x.b", Header: own}}
+	d = Delivery{Subject: "x.b", Header: own}
 	q.Get("c").Mark(&d, "")
 	equal(t, "step for the client's own message", d.Step, StepSkip)
 }

@@ -23,7 +23,7 @@ const maxS2Block = 1 << 20
 func NewSnapshotReader(r io.Reader, room Room) (Reader, error) {
 	extras, total, options := new([extraKinds]extra), new(int), []s2.ReaderOption{s2.ReaderMaxBlockSize(maxS2Block), s2.ReaderAllocBlock(64 << 10)}
 	for kind := range extras {
-		extras[kind] = extra{part: part{room: room}, total: total}
+		extras[kind] = extra{room: room, total: total}
 		options = append(options, s2.ReaderSkippableCB(extraBlockID+uint8(kind), extras[kind].readBlock))
 	}
 	in := bufio.NewReaderSize(s2.NewReader(r, options...), 64<<10)

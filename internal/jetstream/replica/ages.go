@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"petiole/internal/jetstream/clock"
@@ -33,8 +34,7 @@ func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged 
 func estimateTimeIndex(last, stored int64, next uint64, leaps []clock.Jump, seqAtTime func(int64) uint64) []stream.TimeIndexEntry {
 	ahead := stored - last
 	marks := []stream.TimeIndexEntry{{Begin: stored, Ahead: ahead}}
-	for i := len(leaps) - 1; i >= 0; i-- {
-		l := leaps[i]
+	for _, l := range slices.Backward(leaps) {
 		if l.Was >= l.Wall || l.Wall > last {
 			continue
 		}

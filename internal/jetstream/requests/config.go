@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -303,10 +304,8 @@ func checkTransforms(cfg *api.StreamConfig) *api.Error {
 	if err != nil {
 		return Invalid("stream configuration for republish with transform from '%s' to '%s' not valid", r.Source, r.Destination)
 	}
-	for _, subj := range cfg.Subjects {
-		if t.Overlaps(subj) {
-			return Invalid("stream configuration for republish destination forms a cycle")
-		}
+	if slices.ContainsFunc(cfg.Subjects, t.Overlaps) {
+		return Invalid("stream configuration for republish destination forms a cycle")
 	}
 	return nil
 }

@@ -464,9 +464,10 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 
 // IdleStatus describes a mirror or source on a node that is not copying it, such as a follower.
 func IdleStatus(src *api.StreamSource, pos command.CopyPosition) CopyStatus {
-	st := CopyStatus{Position: pos, StreamSourceInfo: api.StreamSourceInfo{
-		Name: src.Name, External: src.External, Active: -1, FilterSubject: src.FilterSubject, SubjectTransforms: src.SubjectTransforms,
-	}}
+	st := CopyStatus{
+		Position: pos,
+		Name:     src.Name, External: src.External, Active: -1, FilterSubject: src.FilterSubject, SubjectTransforms: src.SubjectTransforms,
+	}
 	if pos.Stop != 0 {
 		st.Error = stopError(src.Name, pos.Stop)
 	}

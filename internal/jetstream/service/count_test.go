@@ -41,7 +41,7 @@ func TestSlowCountsLeaveTheLock(t *testing.T) {
 	a, b := (&command.Publish{Time: 1, Subject: "s.a"}).AppendTo(nil), (&command.Publish{Time: 1, Subject: "s.b"}).AppendTo(nil)
 	for _, others := range []int{0, NotifyEach} {
 		synctest.Test(t, func(t *testing.T) {
-			store := &slowCounts{countingStore: countingStore{Store: memstore.New()}}
+			store := &slowCounts{Store: memstore.New()}
 			r := replicaOn(t, store)
 			r.Machine.SetRemovalBatch(100)
 			d := deliveryOf(t, r)

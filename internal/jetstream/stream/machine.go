@@ -143,7 +143,7 @@ type Machine struct {
 // a UID, which is the case before the first checkpoint.
 func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, error) {
 	m := &Machine{
-		view:      view{cfg: cfg, store: store, rules: RulesCurrent, ages: ages{entries: make([]TimeIndexEntry, 1)}},
+		cfg: cfg, store: store, rules: RulesCurrent, ages: ages{entries: make([]TimeIndexEntry, 1)},
 		positions: map[string]*command.Position{}, dirtyPos: map[string]struct{}{},
 		past: map[string][]command.IncarnationEnd{}, dirtyPast: map[string]struct{}{},
 		uid: uid, dirtyConfig: true, removals: removals{batchSize: DefaultRemovalBatch},
@@ -315,7 +315,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 			err = m.publish(&c, false, &r)
 		}
 	case command.KindProduced:
-		c := command.Produced{Publish: command.Publish{Subject: m.subject}}
+		c := command.Produced{Subject: m.subject}
 		if err = c.Decode(record); err == nil {
 			m.subject = c.Subject
 			err = m.produced(&c, &r)

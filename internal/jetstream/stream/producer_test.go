@@ -10,7 +10,7 @@ import (
 )
 
 func produce(name string, seq, floor command.Sequence, data string) []byte {
-	c := command.Produced{Producer: command.Producer{Name: name, Seq: seq, Floor: floor}, Publish: command.Publish{Time: 1, Subject: "a", Data: []byte(data)}}
+	c := command.Produced{Producer: command.Producer{Name: name, Seq: seq, Floor: floor}, Time: 1, Subject: "a", Data: []byte(data)}
 	return c.AppendTo(nil)
 }
 

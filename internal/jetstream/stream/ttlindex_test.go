@@ -32,7 +32,7 @@ func startCounting(t *testing.T, m *Machine) (*Machine, int) {
 		t.Fatal(err)
 	}
 	again.store = m.store
-	want := &Machine{view: view{store: m.store, ages: again.ages}}
+	want := &Machine{store: m.store, ages: again.ages}
 	if err := want.readTTLs(0); err != nil {
 		t.Fatal(err)
 	}

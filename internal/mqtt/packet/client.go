@@ -69,7 +69,7 @@ func ReadFromServer(src *bufio.Reader, v Version, maxPayload int) (*FromServer, 
 	if err != nil {
 		return nil, err
 	}
-	p := &FromServer{Packet: Packet{Type: Type(first >> 4)}}
+	p := &FromServer{Type: Type(first >> 4)}
 	flags := first & 0x0F
 	isAnswer := flags == 0 && p.Type.in(1<<Connack|1<<Puback|1<<Pubrec|1<<Pubcomp|1<<Suback|1<<Unsuback|1<<Pingresp|1<<Disconnect)
 	isRelease := flags == 2 && p.Type == Pubrel

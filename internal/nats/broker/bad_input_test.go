@@ -29,9 +29,7 @@ func TestBadInput(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var healthy sync.WaitGroup
 	var served int
-	healthy.Add(1)
-	go func() {
-		defer healthy.Done()
+	healthy.Go(func() {
 		for ctx.Err() == nil {
 			m, err := nc.Request("svc", []byte("ping"), testwait.Patience)
 			if err != nil || string(m.Data) != "ping" {
@@ -40,7 +38,7 @@ func TestBadInput(t *testing.T) {
 			}
 			served++
 		}
-	}()
+	})
 	rnd := mrand.New(mrand.NewPCG(3, 4))
 	noise := func(n int) string {
 		b := make([]byte, n)

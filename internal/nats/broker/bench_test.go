@@ -25,9 +25,7 @@ func benchPub(b *testing.B, size, subs int) {
 		r.send("CONNECT {\"verbose\":false}\r\nSUB bench.subject 1\r\nPING\r\n")
 		r.expect("PONG\r\n")
 		_ = r.conn.SetDeadline(noDeadline)
-		done.Add(1)
-		go func() {
-			defer done.Done()
+		done.Go(func() {
 			buf := make([]byte, 64<<10)
 			for left := b.N * delivered; left > 0; {
 				n, err := r.conn.Read(buf)
@@ -37,7 +35,7 @@ func benchPub(b *testing.B, size, subs int) {
 				}
 				left -= n
 			}
-		}()
+		})
 	}
 	pub := rawDial(b, s)
 	pub.send("CONNECT {\"verbose\":false}\r\n")

@@ -15,7 +15,7 @@ import (
 // requests, as with [Requests], the further attempts of their confirmations, and the account's wills.
 func (a *Account) HandleWrites(subj string, h Handler) (*Subscription, error) {
 	requests := Requests(h)
-	s := &Subscription{place: place{acc: a, subject: subj}, local: nodeLocal(subj), forWrites: true, handler: func(m *Msg) {
+	s := &Subscription{acc: a, subject: subj, local: nodeLocal(subj), forWrites: true, handler: func(m *Msg) {
 		if p := m.pub.parent; p.src.will && p.outer == nil || p.src.confirmation != nil && len(p.src.confirmation.Only) > 0 {
 			h(m)
 		} else {

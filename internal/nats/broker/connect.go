@@ -70,7 +70,7 @@ func (c *client) onConnect(doc, rest []byte) {
 	said := struct {
 		connectArg
 		connectChecked
-	}{connectArg: connectArg{Echo: true, Verbose: true, Pedantic: true}}
+	}{Echo: true, Verbose: true, Pedantic: true}
 	if c.connected {
 		said.connectArg = *c.cred.Load()
 	}

@@ -27,7 +27,7 @@ const remoteGroup = "\t"
 // SubscribeGateway forwards messages on subj to another cluster. A queue group there gets a message
 // only if no member in this cluster takes it.
 func (a *Account) SubscribeGateway(g Gateway, subj, queue string, term uint64, access string) (*PeerSubscription, error) {
-	s := &PeerSubscription{place: place{acc: a, subject: subj}, peer: g, gateway: g, group: queue}
+	s := &PeerSubscription{acc: a, subject: subj, peer: g, gateway: g, group: queue}
 	s.access.Store(newAccess(guard.ParseAccess(access)))
 	if queue != "" {
 		s.queue = remoteGroup + queue

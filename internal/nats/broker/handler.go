@@ -78,7 +78,7 @@ func (a *Account) Handle(subject string, h Handler) (*Subscription, error) {
 // HandleQueue is [Account.Handle] for a member of a queue group. One member gets each message,
 // whether it is a handler or a client.
 func (a *Account) HandleQueue(subj, queue string, h Handler) (*Subscription, error) {
-	s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, local: nodeLocal(subj)}
+	s := &Subscription{acc: a, subject: subj, queue: queue, handler: h, local: nodeLocal(subj)}
 	return s.open()
 }
 
@@ -86,7 +86,7 @@ func (a *Account) HandleQueue(subj, queue string, h Handler) (*Subscription, err
 // passed to it with [Publisher.Direct]. The handler is not announced to other nodes. Handlers below
 // $JS.API, $JS.ACK and $JS.FC are always local.
 func (a *Account) HandleLocal(subj string, h Handler) (*Subscription, error) {
-	s := &Subscription{place: place{acc: a, subject: subj}, handler: h, local: true}
+	s := &Subscription{acc: a, subject: subj, handler: h, local: true}
 	return s.open()
 }
 
@@ -127,7 +127,7 @@ func (a *Account) rehandle(subs []*Subscription, subjects []string, queue string
 	}
 	for _, subj := range subjects {
 		if !slices.ContainsFunc(now, func(sub *Subscription) bool { return sub.subject == subj }) {
-			s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, forStream: true, term: term}
+			s := &Subscription{acc: a, subject: subj, queue: queue, handler: h, forStream: true, term: term}
 			now = append(now, s)
 			in = append(in, subject.Place[destination]{Subject: subj, Queue: queue, V: s})
 		}

@@ -60,7 +60,7 @@ func (s *HandlerSet) Handle(subj string, m SetMember) (*Subscription, error) {
 }
 
 func (s *HandlerSet) handle(subj, queue string, term uint64, access guard.Access) (*Subscription, error) {
-	sub := &Subscription{place: place{acc: s.all.acc, subject: subj, queue: queue}, set: s, term: term}
+	sub := &Subscription{acc: s.all.acc, subject: subj, queue: queue, set: s, term: term}
 	sub.access.Store(newAccess(access.Within(subj)))
 	return sub.open()
 }

@@ -51,7 +51,7 @@ func TestHTTPHasTheLoginsOfItsPort(t *testing.T) {
 	}{
 		{"connection types", WebSocketOptions{}, "Authorization", web, tcp},
 		{"no login", WebSocketOptions{}, "Authorization", web, ""},
-		{"no_auth_user", WebSocketOptions{ListenerOptions: ListenerOptions{NoAuthUser: "web"}}, "Authorization", "", tcp},
+		{"no_auth_user", WebSocketOptions{NoAuthUser: "web"}, "Authorization", "", tcp},
 		{"cookies", WebSocketOptions{UserCookie: "u", PasswordCookie: "p"}, "Cookie", "u=web; p=b", "u=web; q=b"},
 	} {
 		c.port.Upgrade.Plain = true
@@ -75,7 +75,7 @@ func TestHTTPHasTheLoginsOfItsPort(t *testing.T) {
 
 func TestHTTPCertificateNamesUser(t *testing.T) {
 	ca := newAuthority(t)
-	port := webSocketPort(WebSocketOptions{ListenerOptions: ListenerOptions{TLS: ca.server(t), TLSOptions: TLSOptions{MapUsers: true}}})
+	port := webSocketPort(WebSocketOptions{TLS: ca.server(t), TLSOptions: TLSOptions{MapUsers: true}})
 	port.TLS.ClientAuth, port.Upgrade.Plain = tls.RequireAndVerifyClientCert, true
 	users := []User{{Name: "CN=till"}, {Name: "stream", Password: "s"}}
 	s := run(t, Options{Users: users, WebSocket: port, Admit: func(_ context.Context, l *Login) (*Admission, error) {

@@ -57,7 +57,7 @@ func longAckImport(im accounts.Import, all []accounts.Import) (_ accounts.Import
 func (s *Server) newImportRoute(spec importRouteSpec) *importRoute {
 	r, _ := spec.Route(spec.importer) // cannot fail: the import was validated with the settings
 	return &importRoute{
-		place:  place{acc: s.account(r.From), subject: r.Source},
+		acc: s.account(r.From), subject: r.Source,
 		Import: spec.Import, importer: s.account(spec.importer),
 		route: r, into: s.account(r.Into), answers: spec.answers, threshold: spec.threshold,
 		latency: spec.latency, traces: spec.traces,

@@ -21,8 +21,8 @@ func sharing(exports []accounts.Export, imports []accounts.Import) Options {
 	return Options{
 		Users: []User{{Name: "line", Password: "p", Account: "LINE"}, {Name: "office", Password: "p", Account: "OFFICE"}, {Name: "guest", Password: "p", Account: "GUEST"}},
 		Accounts: []AccountOptions{
-			{Account: accounts.Account{Name: "LINE", Exports: exports}},
-			{Account: accounts.Account{Name: "OFFICE", Imports: imports}},
+			{Name: "LINE", Exports: exports},
+			{Name: "OFFICE", Imports: imports},
 		},
 	}
 }
@@ -154,9 +154,9 @@ func TestServiceOverTwoAccounts(t *testing.T) {
 	s := run(t, Options{
 		Users: []User{{Name: "a", Password: "p", Account: "A"}, {Name: "b", Password: "p", Account: "B"}, {Name: "c", Password: "p", Account: "C"}},
 		Accounts: []AccountOptions{
-			{Account: accounts.Account{Name: "A", Exports: export}, Mappings: []transform.Mapping{mapTo("a.old", "a.new")}},
-			{Account: accounts.Account{Name: "B", Exports: export, Imports: svc("A", "a.old", "b")}},
-			{Account: accounts.Account{Name: "C", Imports: append(svc("B", "b", "c"), accounts.Import{Account: "A", Subject: "a.>"})}},
+			{Name: "A", Exports: export, Mappings: []transform.Mapping{mapTo("a.old", "a.new")}},
+			{Name: "B", Exports: export, Imports: svc("A", "a.old", "b")},
+			{Name: "C", Imports: append(svc("B", "b", "c"), accounts.Import{Account: "A", Subject: "a.>"})},
 		},
 	})
 	a, c := dial(t, s, nats.UserInfo("a", "p")), dial(t, s, nats.UserInfo("c", "p"))
@@ -185,9 +185,9 @@ func TestFirstImportShares(t *testing.T) {
 		s := run(t, Options{
 			Users: []User{{Name: "alice", Password: "p", Account: "A"}},
 			Accounts: []AccountOptions{
-				{Account: accounts.Account{Name: "A", Imports: []accounts.Import{{Service: true, Account: "B", Subject: "q", Share: share[0]}}}},
-				{Account: accounts.Account{Name: "B", Exports: export, Imports: []accounts.Import{{Service: true, Account: "C", Subject: "q", Share: share[1]}}}},
-				{Account: accounts.Account{Name: "C", Exports: export}},
+				{Name: "A", Imports: []accounts.Import{{Service: true, Account: "B", Subject: "q", Share: share[0]}}},
+				{Name: "B", Exports: export, Imports: []accounts.Import{{Service: true, Account: "C", Subject: "q", Share: share[1]}}},
+				{Name: "C", Exports: export},
 			},
 		})
 		_, err := s.account("C").Handle("q", func(m *Msg) {
@@ -282,7 +282,7 @@ func TestForgottenRequests(t *testing.T) {
 	fillsTable(t)
 	s := run(t, sharing(nil, nil))
 	line, office := s.account("LINE"), s.account("OFFICE")
-	by := s.newImportRoute(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
+	by := s.newImportRoute(importRouteSpec{importer: "OFFICE", Service: true, Account: "LINE", Subject: "q"})
 	first, _ := line.expect(pendingResponse{acc: office, reply: "r", by: by}, nil)
 	for range 2 * maxPendingResponses {
 		line.expect(pendingResponse{acc: office, reply: "r", by: by}, nil)

@@ -110,7 +110,7 @@ func TestRequestsOfAnotherAccount(t *testing.T) {
 	fillsTable(t)
 	s := run(t, sharing(nil, nil))
 	line := s.account("LINE")
-	by := s.newImportRoute(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
+	by := s.newImportRoute(importRouteSpec{importer: "OFFICE", Service: true, Account: "LINE", Subject: "q"})
 	key, _ := line.expect(pendingResponse{acc: s.account("OFFICE"), reply: "r", by: by}, nil)
 	for range 3 * maxPendingResponses {
 		line.expect(pendingResponse{acc: s.account("GUEST"), reply: "r", by: by}, nil)
@@ -232,7 +232,7 @@ func TestReloadsUnderLoad(t *testing.T) {
 		)
 		if i%2 == 0 {
 			o.Users = append(o.Users, User{Name: "new", Password: "p", Account: "NEW"})
-			o.Accounts = append(o.Accounts, AccountOptions{Account: accounts.Account{Name: "NEW", Imports: []accounts.Import{{Account: "LINE", Subject: "goes", To: "came"}}}})
+			o.Accounts = append(o.Accounts, AccountOptions{Name: "NEW", Imports: []accounts.Import{{Account: "LINE", Subject: "goes", To: "came"}}})
 			o.Accounts[1].Mappings = []transform.Mapping{mapTo("other", "elsewhere")}
 			o.Accounts[0].MaxSubs = 10
 		}
@@ -302,9 +302,9 @@ func TestUserInfoOverImport(t *testing.T) {
 // Publishing to a thousand importing accounts needs no memory per pair of client and account.
 func TestManyImporters(t *testing.T) {
 	const importers, clients = 1000, 50
-	o := Options{Accounts: []AccountOptions{{Account: accounts.Account{Name: "HQ", Exports: []accounts.Export{{Subject: "news"}}}}}}
+	o := Options{Accounts: []AccountOptions{{Name: "HQ", Exports: []accounts.Export{{Subject: "news"}}}}}
 	for i := range importers {
-		o.Accounts = append(o.Accounts, AccountOptions{Account: accounts.Account{Name: fmt.Sprint("SHOP", i), Imports: []accounts.Import{{Account: "HQ", Subject: "news"}}}})
+		o.Accounts = append(o.Accounts, AccountOptions{Name: fmt.Sprint("SHOP", i), Imports: []accounts.Import{{Account: "HQ", Subject: "news"}}})
 	}
 	s := run(t, o)
 	heard := 0

@@ -14,7 +14,7 @@ import (
 )
 
 func TestFailedHandshakeLocksOutAKnownClient(t *testing.T) {
-	ca, table := newAuthority(t), known.New([]known.Record{{Client: known.Client{IP: "127.0.0.1"}}})
+	ca, table := newAuthority(t), known.New([]known.Record{{IP: "127.0.0.1"}})
 	s := run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{First: true, Timeout: testwait.Patience}, Known: func() *known.Table { return table }})
 	var events atomic.Int32
 	s.Observe(func(*ConnEvent) { events.Add(1) })

@@ -14,7 +14,7 @@ import (
 func (a *Account) HideLeader(subs []*Subscription) (hidden []*Subscription) {
 	var out, in []subject.Place[destination]
 	for _, old := range subs {
-		s := &Subscription{place: place{acc: a, subject: old.subject, queue: old.queue}, handler: old.handler, forStream: true, term: old.term, hidden: true}
+		s := &Subscription{acc: a, subject: old.subject, queue: old.queue, handler: old.handler, forStream: true, term: old.term, hidden: true}
 		out = append(out, subject.Place[destination]{Subject: old.subject, Queue: old.queue, V: old})
 		in = append(in, subject.Place[destination]{Subject: s.subject, Queue: s.queue, V: s})
 		hidden = append(hidden, s)

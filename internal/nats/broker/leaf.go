@@ -207,7 +207,7 @@ func (l *Leaf) SubscribeLeader(subj, key string, term uint64) (*LeafSubscription
 }
 
 func (l *Leaf) subscribe(subj, group, only string, term uint64, access guard.Access) (*LeafSubscription, error) {
-	s := &LeafSubscription{place: place{acc: l.acc, subject: subj, queue: group, precision: precisionOf(subj)}, leaf: l, term: term, only: only}
+	s := &LeafSubscription{acc: l.acc, subject: subj, queue: group, precision: precisionOf(subj), leaf: l, term: term, only: only}
 	s.access.Store(newAccess(access))
 	var err error
 	switch {

@@ -430,11 +430,11 @@ func (a *Account) deriveInterest() {
 	defer mu.Unlock()
 	if set := a.set.Load(); set != ws.set {
 		for _, subj := range set.maps.Sources() {
-			ws.derive(receiverInterest{Interest: Interest{Subject: subj}}, 1)
+			ws.derive(receiverInterest{Subject: subj}, 1)
 		}
 		if ws.set != nil {
 			for _, subj := range ws.set.maps.Sources() {
-				ws.derive(receiverInterest{Interest: Interest{Subject: subj}}, -1)
+				ws.derive(receiverInterest{Subject: subj}, -1)
 			}
 		}
 		ws.set = set

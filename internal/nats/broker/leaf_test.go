@@ -117,21 +117,19 @@ func mapping(from, to string) transform.Mapping {
 func linkedAccounts() Options {
 	return Options{NoListen: true, Accounts: []AccountOptions{
 		{
-			Account: accounts.Account{
-				Name:    "LINK",
-				Exports: []accounts.Export{{Subject: "cmd.>"}, {Subject: "news.>"}, {Subject: "alarm.>", Service: true}},
-				Imports: []accounts.Import{{Account: "APP", Subject: "ask", Service: true}},
-			},
+			Name:     "LINK",
+			Exports:  []accounts.Export{{Subject: "cmd.>"}, {Subject: "news.>"}, {Subject: "alarm.>", Service: true}},
+			Imports:  []accounts.Import{{Account: "APP", Subject: "ask", Service: true}},
 			Mappings: []transform.Mapping{mapping("old", "new")},
 		},
-		{Account: accounts.Account{
+		{
 			Name: "APP", Exports: []accounts.Export{{Subject: "ask", Service: true}},
 			Imports: []accounts.Import{
 				{Account: "LINK", Subject: "cmd.>"},
 				{Account: "LINK", Subject: "news.>", To: "hq.>"},
 				{Account: "LINK", Subject: "alarm.>", Service: true},
 			},
-		}},
+		},
 	}}
 }
 

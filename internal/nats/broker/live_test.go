@@ -10,7 +10,7 @@ import (
 // live returns options for an account with service imports, each written "ACCOUNT subject", and
 // service exports.
 func live(name, imports, exports string) AccountOptions {
-	o := AccountOptions{Account: accounts.Account{Name: name}}
+	o := AccountOptions{Name: name}
 	for im := range strings.SplitSeq(imports, ",") {
 		if from, subj, ok := strings.Cut(im, " "); ok {
 			o.Imports = append(o.Imports, accounts.Import{Service: true, Account: from, Subject: subj})
@@ -25,7 +25,7 @@ func live(name, imports, exports string) AccountOptions {
 }
 
 func TestLiveAccounts(t *testing.T) {
-	s := run(t, Options{Accounts: []AccountOptions{{Account: accounts.Account{Name: "FILE"}}}})
+	s := run(t, Options{Accounts: []AccountOptions{{Name: "FILE"}}})
 	set := func(o AccountOptions, want string) {
 		t.Helper()
 		left, err := s.SetAccount(o)

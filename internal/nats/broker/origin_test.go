@@ -34,15 +34,15 @@ func TestRequestsAcrossAccounts(t *testing.T) {
 		},
 		Accounts: []AccountOptions{
 			{
-				Account:  accounts.Account{Name: "LINE", Exports: all, Imports: []accounts.Import{{Account: "OFFICE", Subject: "news", To: "$JS.API.X"}}},
+				Name: "LINE", Exports: all, Imports: []accounts.Import{{Account: "OFFICE", Subject: "news", To: "$JS.API.X"}},
 				Mappings: []transform.Mapping{mapTo("alias", "$JS.API.X")},
 			},
-			{Account: accounts.Account{Name: "OFFICE", Exports: all, Imports: []accounts.Import{
+			{Name: "OFFICE", Exports: all, Imports: []accounts.Import{
 				{Service: true, Account: "LINE", Subject: "$JS.>", To: "line.>"},
 				{Service: true, Account: "LINE", Subject: "$JS.ACK.>"},
 				{Service: true, Account: "LINE", Subject: "alias"},
 				{Service: true, Account: "LINE", Subject: "work", To: "line-work"},
-			}}},
+			}},
 		},
 	})
 	line, office := s.account("LINE"), s.account("OFFICE")

@@ -131,7 +131,7 @@ func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64, 
 	if strings.HasPrefix(queue, remoteGroup) {
 		return nil, fmt.Errorf("subscribe a peer to %q: the queue group %q is reserved", subj, queue)
 	}
-	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
+	s := &PeerSubscription{acc: a, subject: subj, queue: queue, peer: peer, group: queue, term: term}
 	s.access.Store(newAccess(guard.ParseAccess(access)))
 	if IsLeaderGroup(queue) {
 		s.key = LeaderKey(queue)

@@ -22,7 +22,7 @@ func TestPermissionsInsideLinkReplies(t *testing.T) {
 			t.Errorf("%+v: subscribes: %v, checks each message: %v", c, ok, filter)
 		}
 		for _, shown := range []string{reply, "jobs.a"} { // an answer, and a consumer's delivery
-			pub := &Publisher{message: message{to: []byte(reply), subj: []byte(shown)}}
+			pub := &Publisher{to: []byte(reply), subj: []byte(shown)}
 			if p.withholds(pub, "") == c.gets {
 				t.Errorf("%+v: wrong for %s", c, shown)
 			}

@@ -262,9 +262,7 @@ func TestReloadWhileClientsCome(t *testing.T) {
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	for range 4 {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for i := 0; ; i++ {
 				conn, err := s.InProcessConn()
 				if err != nil {
@@ -294,7 +292,7 @@ func TestReloadWhileClientsCome(t *testing.T) {
 				default:
 				}
 			}
-		}()
+		})
 	}
 	for n := range 20 {
 		check(t, reload(s, permitted(n)))

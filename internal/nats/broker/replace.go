@@ -27,7 +27,7 @@ func (a *Account) Replace(old []*Subscription, streams ...StreamHandler) [][]*Su
 	}
 	for i, s := range streams {
 		for _, subj := range s.Subjects {
-			sub := &Subscription{place: place{acc: a, subject: subj}, handler: s.Handler, forStream: true}
+			sub := &Subscription{acc: a, subject: subj, handler: s.Handler, forStream: true}
 			sub.yields = s.Yields && subject.LeadingWildcard(subj)
 			if sub.yields {
 				a.index.SkipInternal(yields)

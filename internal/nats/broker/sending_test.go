@@ -134,7 +134,7 @@ func TestPublishLimits(t *testing.T) {
 }
 
 func TestBucketsOfAnonymousClients(t *testing.T) {
-	set := &settings{Options: Options{PublishLimits: sender.Limits{Default: 1, Users: map[string]int64{"u": 2}}}}
+	set := &settings{PublishLimits: sender.Limits{Default: 1, Users: map[string]int64{"u": 2}}}
 	for want, info := range map[sender.Limit]ClientInfo{
 		{Account: "A", User: "u", Rate: 2}:            {Admission: &Admission{User: &User{Name: "u"}}},
 		{Account: "A", User: "u", IP: "::1", Rate: 2}: {Admission: &Admission{User: &User{Name: "u"}}, anonymous: true},

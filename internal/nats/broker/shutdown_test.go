@@ -67,9 +67,7 @@ func TestChurn(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 2 {
 		pub := dial(t, s)
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for i := 0; ; i++ {
 				select {
 				case <-stop:
@@ -81,13 +79,11 @@ func TestChurn(t *testing.T) {
 					_ = pub.Flush()
 				}
 			}
-		}()
+		})
 	}
 	var workers sync.WaitGroup
 	for w := range 4 {
-		workers.Add(1)
-		go func() {
-			defer workers.Done()
+		workers.Go(func() {
 			for i := range 25 {
 				nc, err := nats.Connect(s.ClientURL(), nats.Timeout(testwait.Patience))
 				if err != nil {
@@ -110,7 +106,7 @@ func TestChurn(t *testing.T) {
 				}
 				nc.Close()
 			}
-		}()
+		})
 	}
 	workers.Wait()
 	close(stop)

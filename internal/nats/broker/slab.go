@@ -2,6 +2,7 @@ package broker
 
 import (
 	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"weak"
@@ -39,8 +40,8 @@ type largePool struct {
 // other sizes that it meets while it searches the pool.
 func (p *largePool) get(n int) *slab {
 	p.mu.Lock()
-	for last := len(p.free) - 1; last >= 0; last-- {
-		s := p.free[last].Value()
+	for last, v := range slices.Backward(p.free) {
+		s := v.Value()
 		p.free = p.free[:last]
 		if s != nil && cap(s.b) >= n && cap(s.b) <= 2*n {
 			p.mu.Unlock()

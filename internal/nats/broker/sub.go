@@ -39,8 +39,8 @@ func (s *clientSub) group() string {
 
 func (c *client) onSub(ev *wire.Event) {
 	sub := &clientSub{
-		place: place{acc: c.acc, subject: string(ev.Subject), queue: string(ev.Queue)},
-		c:     c, sid: bytes.Clone(ev.SID),
+		acc: c.acc, subject: string(ev.Subject), queue: string(ev.Queue),
+		c: c, sid: bytes.Clone(ev.SID),
 	}
 	sub.precision = precisionOf(sub.subject)
 	perms := c.perms.Load()

@@ -74,9 +74,9 @@ func TestPortsHaveTheirOwnLogins(t *testing.T) {
 		admits, refuses nats.Option
 	}{
 		{"connection types", Options{Users: users}, WebSocketOptions{}, nats.UserInfo("web", "b"), nats.UserInfo("tcp", "a")},
-		{"own user", Options{AuthToken: "t"}, WebSocketOptions{ListenerOptions: ListenerOptions{User: "u", Password: "p"}}, nats.UserInfo("u", "p"), nats.Token("t")},
-		{"own token", Options{}, WebSocketOptions{ListenerOptions: ListenerOptions{Token: "t"}}, nats.Token("t"), nats.Name("anonymous")},
-		{"own no_auth_user", Options{Users: users}, WebSocketOptions{ListenerOptions: ListenerOptions{NoAuthUser: "web"}}, nats.Name("anonymous"), nats.UserInfo("web", "x")},
+		{"own user", Options{AuthToken: "t"}, WebSocketOptions{User: "u", Password: "p"}, nats.UserInfo("u", "p"), nats.Token("t")},
+		{"own token", Options{}, WebSocketOptions{Token: "t"}, nats.Token("t"), nats.Name("anonymous")},
+		{"own no_auth_user", Options{Users: users}, WebSocketOptions{NoAuthUser: "web"}, nats.Name("anonymous"), nats.UserInfo("web", "x")},
 		{"cookies", Options{Users: users}, WebSocketOptions{UserCookie: "u", PasswordCookie: "p"}, cookies("u=web; p=b"), cookies("u=web; q=b")},
 		{"token cookie", Options{AuthToken: "t"}, WebSocketOptions{TokenCookie: "k"}, cookies("k=t"), cookies("k=x")},
 	} {
@@ -101,7 +101,7 @@ func TestPortsHaveTheirOwnLogins(t *testing.T) {
 
 func TestWebSocketCertificateNamesUser(t *testing.T) {
 	ca := newAuthority(t)
-	port := webSocketPort(WebSocketOptions{ListenerOptions: ListenerOptions{TLS: ca.server(t), TLSOptions: TLSOptions{MapUsers: true}}})
+	port := webSocketPort(WebSocketOptions{TLS: ca.server(t), TLSOptions: TLSOptions{MapUsers: true}})
 	port.TLS.ClientAuth = tls.RequireAndVerifyClientCert
 	s := run(t, Options{Users: []User{{Name: "CN=panel"}}, WebSocket: port, Admit: func(_ context.Context, l *Login) (*Admission, error) {
 		if l.TLS() == nil || l.Type() != "websocket" {

@@ -103,7 +103,7 @@ func selects(filter, name string) bool {
 		return false
 	}
 	levels := strings.Split(name, "/")
-	for _, want := range strings.Split(filter, "/") {
+	for want := range strings.SplitSeq(filter, "/") {
 		if want == "#" {
 			return true
 		}

@@ -66,10 +66,7 @@ func Headers(hdr []byte) iter.Seq2[[]byte, []byte] {
 
 // cutLine splits b after its first line end. ok is false at the last line.
 func cutLine(b []byte) (line, rest []byte, ok bool) {
-	line = b
-	if i := bytes.IndexByte(b, '\n'); i >= 0 {
-		line, rest, ok = b[:i], b[i+1:], true
-	}
+	line, rest, ok = bytes.Cut(b, []byte{'\n'})
 	if n := len(line); n > 0 && line[n-1] == '\r' {
 		line = line[:n-1]
 	}

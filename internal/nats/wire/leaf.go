@@ -27,7 +27,7 @@ func NextLeaf(buf []byte, lim Limits, ev *LeafEvent) (n, need int, err error) {
 	if i := bytes.IndexAny(verb, " \t{"); i >= 0 {
 		verb, rest = verb[:i], verb[i:]
 	}
-	*ev = LeafEvent{Event: Event{Op: leafOp(verb)}, args: ev.args[:0]}
+	*ev = LeafEvent{Op: leafOp(verb), args: ev.args[:0]}
 	switch ev.Op {
 	case 0:
 		return 0, 0, ErrUnknownOp

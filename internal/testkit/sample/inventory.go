@@ -11,9 +11,9 @@ import (
 // Inventory is [page.Options.Inventory]. The region south answers, and west does not.
 func (f *Fleet) Inventory(_ context.Context, region string) page.Inventory {
 	inv := page.Inventory{Regions: []string{"north", "south", "west"}, Streams: []page.Stream{
-		{Stream: fleet.Stream{Name: "KV_PRICES", Msgs: 18_204, Bytes: 2_400_000}, Readers: []string{fleet.Number(uint64(len(f.first.Edges))) + " edges"}},
-		{Stream: fleet.Stream{Name: "OBJ_MANUALS", Msgs: 310, Bytes: 39_000_000}},
-		{Stream: fleet.Stream{Name: "AUDIT"}, Unknown: true},
+		{Name: "KV_PRICES", Msgs: 18_204, Bytes: 2_400_000, Readers: []string{fleet.Number(uint64(len(f.first.Edges))) + " edges"}},
+		{Name: "OBJ_MANUALS", Msgs: 310, Bytes: 39_000_000},
+		{Name: "AUDIT", Unknown: true},
 	}}
 	for _, s := range f.first.Hub.Streams {
 		inv.Streams = append(inv.Streams, page.Stream{Stream: s, Readers: []string{"the sink " + s.Name, "the consumer billing"}})

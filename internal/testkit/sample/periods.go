@@ -12,23 +12,23 @@ func (f *Fleet) Periods(within completeness.Interval) *completeness.Report {
 	midnight := Start.UTC().Truncate(24 * time.Hour)
 	at := func(day, hour int) time.Time { return midnight.Add(time.Duration(24*day+hour) * time.Hour) }
 	pasts := []completeness.Period{
-		{Interval: completeness.Interval{Until: at(-19, 9)}, State: completeness.Unknown},
-		{Interval: completeness.Interval{Since: at(-12, 3), Until: at(-8, 3)}, State: completeness.Assumed},
+		{Until: at(-19, 9), State: completeness.Unknown},
+		{Since: at(-12, 3), Until: at(-8, 3), State: completeness.Assumed},
 		{
-			Interval: completeness.Interval{Since: at(-4, 10), Until: at(-4, 11)}, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)),
-			SignOff: completeness.SignOff{By: "admin", At: at(-3, 9), Reason: "<b>training</b> `sales`"},
+			Since: at(-4, 10), Until: at(-4, 11), State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)),
+			By: "admin", At: at(-3, 9), Reason: "<b>training</b> `sales`",
 		},
-		{Interval: completeness.Interval{Since: at(-2, 17)}, State: completeness.Waiting},
-		{Interval: completeness.Interval{Since: at(-3, 16), Until: at(-3, 20)}, State: completeness.Gap, Cause: completeness.Replaced},
+		{Since: at(-2, 17), State: completeness.Waiting},
+		{Since: at(-3, 16), Until: at(-3, 20), State: completeness.Gap, Cause: completeness.Replaced},
 		{
-			Interval: completeness.Interval{Since: at(-3, 17), Until: at(-1, 8)}, State: completeness.Closed,
-			SignOff: completeness.SignOff{By: "admin", At: at(-30, 9), Reason: completeness.OutsideHours},
+			Since: at(-3, 17), Until: at(-1, 8), State: completeness.Closed,
+			By: "admin", At: at(-30, 9), Reason: completeness.OutsideHours,
 		},
 	}
 	var shops []completeness.Shop
 	for i := range f.first.Edges {
 		shop := completeness.Shop{Edge: f.first.Edges[i].Name}
-		findings := []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: Start.Truncate(15 * time.Minute)}, State: completeness.Waiting}}}
+		findings := []completeness.Finding{{Since: Start.Truncate(15 * time.Minute), State: completeness.Waiting}}
 		if i < len(pasts) {
 			findings = append(findings, completeness.Finding{Period: pasts[i]})
 			if pasts[i].State == completeness.Waiting {

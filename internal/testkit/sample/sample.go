@@ -206,19 +206,17 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 	e := fleet.Edge{
 		Name: name, ID: fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()), Version: "1.4.2",
 		Address: fmt.Sprintf("10.%d.%d.14", random.IntN(90), random.IntN(250)), Transport: "quic", Online: t.silent == 0, Seen: Start.Add(-t.silent),
-		RTT: time.Duration(9+random.IntN(60)) * time.Millisecond,
-		EdgeReport: fleet.EdgeReport{
-			Clock: t.clock,
-			Disk:  fleet.Disk{Free: int64(8+random.IntN(40)) * 1e9, Size: 64e9, Full: t.full},
-		},
+		RTT:   time.Duration(9+random.IntN(60)) * time.Millisecond,
+		Clock: t.clock,
+		Disk:  fleet.Disk{Free: int64(8+random.IntN(40)) * 1e9, Size: 64e9, Full: t.full},
 	}
 	if random.IntN(5) == 0 {
 		e.Version = "1.4.1"
 	}
-	main := fleet.Export{ExportReport: fleet.ExportReport{
+	main := fleet.Export{
 		Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: t.waiting, WaitingBytes: t.waiting * 800,
 		Comes: t.comes, Leaves: t.leaves, Lost: t.lost,
-	}}
+	}
 	main.LastMessage = Start.Add(-t.silent - e.RTT*3000)
 	since := max(t.silent, t.behind)
 	if t.waiting > 0 {
@@ -242,7 +240,7 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 	if t.lost == 0 {
 		main.SetLedger(fleet.Ledger{Stored: 4000 + uint64(crc32.ChecksumIEEE([]byte(name)))%90_000, Waiting: t.waiting})
 	}
-	e.Exports = []fleet.Export{main, {ExportReport: fleet.ExportReport{Stream: "STOCK", Subjects: []string{"stock.*.count"}, To: "STOCK", Comes: 1, Leaves: 1}}}
+	e.Exports = []fleet.Export{main, {Stream: "STOCK", Subjects: []string{"stock.*.count"}, To: "STOCK", Comes: 1, Leaves: 1}}
 	e.Plan = &plan.Status{State: plan.Applied}
 	e.Imports = []fleet.Import{{Stream: "KV_PRICES", Current: true, Through: 18_204}}
 	e.Live = []fleet.Live{{Direction: "up", Subject: "alarm.>", Prefix: plan.Token(name), Msgs: 3}, {Direction: "broadcast", Subject: "news.>", Msgs: 41}}

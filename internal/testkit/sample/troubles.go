@@ -34,7 +34,7 @@ func rare(name, kind string) fleet.Edge {
 			e.Reported.Conditions.Add(k.Code.Plain())
 		}
 	case "unknown":
-		return fleet.Edge{Name: name, ID: name, Address: e.Address, Seen: Start.Add(-4 * time.Minute), Refused: unknown, EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}}}
+		return fleet.Edge{Name: name, ID: name, Address: e.Address, Seen: Start.Add(-4 * time.Minute), Refused: unknown, Disk: fleet.Disk{Free: -1}}
 	case "shut out":
 		e.Online, e.Seen, e.Refused = false, Start.Add(-5*time.Hour), shutOut
 	case "revoked":

@@ -246,10 +246,10 @@ type View struct {
 // View returns the account's broker options at the time now. lookup returns an exporting account,
 // or nil if it is not loaded.
 func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
-	v := &View{AccountOptions: broker.AccountOptions{
-		Account: accounts.Account{Name: a.Key}, Label: a.Name, Mappings: a.mappings,
-		MaxConn: a.maxConn, MaxLeafs: a.maxEdges, MaxSubs: a.maxSubs, MaxPayload: a.maxPayload, TraceDest: a.trace.dest, TraceSampling: a.trace.sampling,
-	}, Problems: slices.Clone(a.Problems)}
+	v := &View{
+		Name: a.Key, Label: a.Name, Mappings: a.mappings,
+		MaxConn: a.maxConn, MaxLeafs: a.maxEdges, MaxSubs: a.maxSubs, MaxPayload: a.maxPayload, TraceDest: a.trace.dest, TraceSampling: a.trace.sampling, Problems: slices.Clone(a.Problems),
+	}
 	for _, e := range a.exports {
 		v.Exports = append(v.Exports, e.Export)
 	}
@@ -326,7 +326,7 @@ func (a *Account) activates(im *imported, exports []*export, now time.Time) (unt
 }
 
 func exportOf(e *jwt.Export) export {
-	x := export{Export: accounts.Export{Private: e.TokenReq}, revoked: e.Revocations}
+	x := export{Private: e.TokenReq, revoked: e.Revocations}
 	x.Subject, x.Service, x.Position, x.Threshold = string(e.Subject), e.IsService(), int(e.AccountTokenPosition), e.ResponseThreshold
 	x.AllowTrace = e.AllowTrace
 	if e.Latency != nil {

@@ -485,11 +485,11 @@ func TestJetStreamOfAccounts(t *testing.T) {
 	}{
 		"none": {},
 		"disk": {
-			jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{DiskStorage: 100, Streams: 5, Consumer: 10, MaxAckPending: 7, DiskMaxStreamBytes: 50, MaxBytesRequired: true}},
+			jwt.OperatorLimits{DiskStorage: 100, Streams: 5, Consumer: 10, MaxAckPending: 7, DiskMaxStreamBytes: 50, MaxBytesRequired: true},
 			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: 100, MaxStreams: 5, MaxConsumers: 10, MaxAckPending: 7, MaxStoreStream: 50, NeedMaxBytes: true},
 		},
-		"more than 32 bits": {jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{MemoryStorage: 3 << 30, DiskStorage: 4 << 30}}, &jetstream.AccountLimits{MaxMemory: 3 << 30, MaxStore: 4 << 30}},
-		"everything":        {jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}}, &jetstream.AccountLimits{}},
+		"more than 32 bits": {jwt.OperatorLimits{MemoryStorage: 3 << 30, DiskStorage: 4 << 30}, &jetstream.AccountLimits{MaxMemory: 3 << 30, MaxStore: 4 << 30}},
+		"everything":        {jwt.OperatorLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}, &jetstream.AccountLimits{}},
 		"tiers": {
 			jwt.OperatorLimits{JetStreamTieredLimits: jwt.JetStreamTieredLimits{"R1": {DiskStorage: 9}, "R3": {DiskStorage: 7}}},
 			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: 9, Tiers: map[int]*jetstream.AccountLimits{1: {MaxMemory: -1, MaxStore: 9}, 3: {MaxMemory: -1, MaxStore: 7}}},

@@ -17,7 +17,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/resolver"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/optest"
@@ -196,7 +195,7 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 	log := slog.New(slog.DiscardHandler)
 	b, err := broker.New(broker.Options{
 		Host: "127.0.0.1", Port: -1, AuthTimeout: testwait.Patience, Log: log, SystemAccount: sys, ServerName: "main",
-		Accounts: []broker.AccountOptions{{Account: accounts.Account{Name: sys}}},
+		Accounts: []broker.AccountOptions{{Name: sys}},
 		Users:    []broker.User{{Name: "sys", Password: "p", Account: sys}},
 	})
 	if err != nil {
@@ -216,7 +215,7 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 		}
 		claims.Save = claims.Dir.Save
 	}
-	m, err := monitor.Start(monitor.Options{ServerParts: monitor.ServerParts{Broker: b, Claims: claims}, Account: sys, Log: log})
+	m, err := monitor.Start(monitor.Options{Broker: b, Claims: claims, Account: sys, Log: log})
 	if err != nil {
 		t.Fatal(err)
 	}

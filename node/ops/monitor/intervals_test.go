@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -25,7 +24,7 @@ func TestIntervals(t *testing.T) {
 		}
 		s, err := broker.New(broker.Options{
 			NoListen: true, SystemAccount: "SYS", Users: []broker.User{{Name: "plc", Password: "p", Account: "LINE"}},
-			Accounts: []broker.AccountOptions{{Account: accounts.Account{Name: "SYS"}}, {Account: accounts.Account{Name: "LINE"}}},
+			Accounts: []broker.AccountOptions{{Name: "SYS"}, {Name: "LINE"}},
 		})
 		check(err)
 		began := time.Now()
@@ -40,7 +39,7 @@ func TestIntervals(t *testing.T) {
 			})
 			check(err)
 		}
-		m, err := Start(Options{ServerParts: ServerParts{Broker: s}, Account: "SYS", Log: slog.New(slog.DiscardHandler)})
+		m, err := Start(Options{Broker: s, Account: "SYS", Log: slog.New(slog.DiscardHandler)})
 		check(err)
 		conn, err := s.InProcessConn()
 		check(err)

@@ -44,10 +44,11 @@ func (d *Documents) routez([]byte) (any, error) {
 	if c := d.o.Cluster.Routes(); c != nil {
 		for i, n := range c.Nodes {
 			host, port := hostPort(n.Addr)
-			list = append(list, route{RID: i + 1, RemoteID: n.ID, Name: n.Name, Dialled: n.Dialled, connection: connection{
+			list = append(list, route{
+				RID: i + 1, RemoteID: n.ID, Name: n.Name, Dialled: n.Dialled,
 				IP: host, Port: port, Start: n.Since.UTC(), RTT: n.RTT.String(), Uptime: broker.FormatUptime(now.Sub(n.Since)),
 				InMsgs: n.InMsgs, OutMsgs: n.OutMsgs, InBytes: n.InBytes, OutBytes: n.OutBytes, Subs: n.Subscriptions,
-			}})
+			})
 		}
 	}
 	return &struct {

@@ -121,7 +121,7 @@ func TestChanges(t *testing.T) {
 			return d
 		}
 		second := next(first, "-")
-		edges[1].Exports = []fleet.Export{{ExportReport: fleet.ExportReport{Waiting: 7}}}
+		edges[1].Exports = []fleet.Export{{Waiting: 7}}
 		third := next(second, "B-")
 		next(third, "-")
 		edges = edges[1:]

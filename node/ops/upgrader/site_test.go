@@ -208,7 +208,7 @@ func (p *pair) set(edit registry.Edit) {
 // The hub changes an edge's rights at once, so the edge must not wait with its half of an edit.
 func TestPlansApplyDuringATrial(t *testing.T) {
 	inPair(t, func(p *pair) {
-		up := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm"}}}}
+		up := registry.Rights{Live: []plan.Live{{Up: "alarm"}}}
 		alarms, err := p.Connect(p.hub).SubscribeSync("*.alarm")
 		p.Must("subscribe", err)
 		p.set(registry.Edit{Manage: new(true), Entries: up, Prefix: new("north")})

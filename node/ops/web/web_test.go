@@ -116,7 +116,7 @@ func TestNoteDoesNotFailExports(t *testing.T) {
 func TestExports(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, Fleet: func() (fleet.Report, bool) {
 		return fleet.Report{Edges: []fleet.Edge{
-			{Name: "one", Verdict: fleet.Verdict{State: fleet.Silent, Act: true, Conditions: health.List{health.LinkDown.New("Call.")}}}, {Name: "two", Verdict: fleet.Verdict{State: fleet.InStep}},
+			{Name: "one", State: fleet.Silent, Act: true, Conditions: health.List{health.LinkDown.New("Call.")}}, {Name: "two", State: fleet.InStep},
 		}}, true
 	}})
 	for query, want := range map[string]struct {

@@ -48,7 +48,7 @@ func (s *Set) eachLane(fn func(*lane)) {
 // lane returns the lane of an urgency, which it creates if necessary. The caller holds mu.
 func (s *Set) lane(u transport.Urgency, now time.Time) *lane {
 	if s.lanes[u] == nil {
-		s.lanes[u] = &lane{Queue: Queue{urgency: u, memory: s.memory, moved: now}, pauseAt: minPauseAt}
+		s.lanes[u] = &lane{urgency: u, memory: s.memory, moved: now, pauseAt: minPauseAt}
 	}
 	return s.lanes[u]
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"petiole/internal/base/varint"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
@@ -87,8 +86,8 @@ func TestEdgeDefersAnOfferWhileItsValueIsUnderWay(t *testing.T) {
 		same, other := hashOf(&ours), hashOf(&mqttsession.Message{Data: []byte("old")})
 		g := gate{leaf: parttest.Broker(t).Account().NewLeaf(broker.LeafOptions{})}
 		r := NewEdge(values{{Message: ours}}, nil, discard).Attach(parttest.Session(t, io.Discard), g)
-		up := r.newFlow(&traffic.Entry{Live: plan.Live{Up: "a"}, Outbound: true})
-		down := r.newFlow(&traffic.Entry{Live: plan.Live{Down: "a"}, Channel: 1})
+		up := r.newFlow(&traffic.Entry{Up: "a", Outbound: true})
+		down := r.newFlow(&traffic.Entry{Down: "a", Channel: 1})
 		r.flows = map[uint64]*flow{0: up, 1: down}
 		answer := func(mode byte, hash uint64) string {
 			offer := varint.NewReader(binary.AppendUvarint(binary.AppendUvarint(append(appendField([]byte{0}, "a"), mode), hash), hash))

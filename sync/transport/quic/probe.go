@@ -50,7 +50,7 @@ type probes struct {
 }
 
 func newConn(qc *quicgo.Conn, socket *quicgo.Transport) *conn {
-	c := &conn{Conn: qc, probes: probes{socket: socket}}
+	c := &conn{Conn: qc, socket: socket}
 	state := qc.ConnectionState().TLS
 	secret, _ := state.ExportKeyingMaterial("EXPORTER-petiole-probe-v1", nil, len(c.token)) // cannot fail after a handshake of TLS 1.3
 	copy(c.token[:], secret)

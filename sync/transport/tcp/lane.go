@@ -76,7 +76,7 @@ type sender struct {
 }
 
 func newSender(c *conn, id uint64, u transport.Urgency) *sender {
-	s := &sender{half: half{c: c, id: id}, urgency: u, credit: initialWindow}
+	s := &sender{c: c, id: id, urgency: u, credit: initialWindow}
 	s.changed.L = &c.mu
 	return s
 }
@@ -137,7 +137,7 @@ type receiver struct {
 }
 
 func newReceiver(c *conn, id uint64) *receiver {
-	r := &receiver{half: half{c: c, id: id}, window: initialWindow}
+	r := &receiver{c: c, id: id, window: initialWindow}
 	r.changed.L = &c.mu
 	return r
 }

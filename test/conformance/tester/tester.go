@@ -181,8 +181,7 @@ func (t *Tester) serve(req micro.Request, handle func([]byte) (any, error)) {
 		} else {
 			t.o.Log.Warn("request refused", "subject", req.Subject(), "error", err)
 			code := "500"
-			var f *failure
-			if errors.As(err, &f) {
+			if f, ok := errors.AsType[*failure](err); ok {
 				code = f.code
 			}
 			// Collapse line breaks, because the error's text is sent in a header.

@@ -39,7 +39,7 @@ func (o options) behind(ctx context.Context, s *rig.Site) error {
 	}
 	began := time.Now()
 	c := &crowd{site: s, held: func(i int) export.Sources {
-		return &growing{empty: empty{uid: [16]byte{byte(i), byte(i >> 8), 2}}, began: began}
+		return &growing{uid: [16]byte{byte(i), byte(i >> 8), 2}, began: began}
 	}}
 	defer c.close()
 	if err := c.grow(ctx, o.edges); err != nil {

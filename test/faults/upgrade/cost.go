@@ -49,8 +49,8 @@ func runCost(ctx context.Context, s setup) error {
 	defer server.Close()
 	var old, now costs
 	for round := range costRounds {
-		a := &shopAtCost{Site: rig.Site{Programs: s.old}, postgres: server}
-		b := &shopAtCost{Site: rig.Site{Programs: s.now}, postgres: server}
+		a := &shopAtCost{Programs: s.old, postgres: server}
+		b := &shopAtCost{Programs: s.now, postgres: server}
 		if err := errors.Join(a.run(ctx, s.dir, fmt.Sprint("old", round)), b.run(ctx, s.dir, fmt.Sprint("now", round))); err != nil {
 			return err
 		}

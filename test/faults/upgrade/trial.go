@@ -55,7 +55,7 @@ func runTrials(ctx context.Context, s setup) error {
 			return err
 		}
 		defer site.Close()
-		t := &trial{roll: roll{setup: s, site: site, ledger: rig.NewLedger()}, variant: variant}
+		t := &trial{setup: s, site: site, ledger: rig.NewLedger(), variant: variant}
 		err := t.run(ctx, program)
 		switch {
 		case variant == noLimit && err == nil:

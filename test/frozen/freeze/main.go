@@ -47,7 +47,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	cmd.NeedsHub, cmd.Timeout = true, 10*time.Minute
 	return cmd.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
-		c := &company{Company: frozen.Company{Dir: filepath.Join(dir, "company"), Programs: p}, release: *release}
+		c := &company{Dir: filepath.Join(dir, "company"), Programs: p, release: *release}
 		defer c.Close()
 		if err := c.fill(ctx); err != nil {
 			return fmt.Errorf("%w%s", err, c.Logs())

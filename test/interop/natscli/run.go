@@ -276,9 +276,8 @@ func (r *runner) drive(s step, p *process) error {
 func judge(s step, p *process) error {
 	text, _ := p.output()
 	if s.until == nil {
-		var exit *exec.ExitError
 		code := 0
-		if errors.As(p.err, &exit) {
+		if exit, ok := errors.AsType[*exec.ExitError](p.err); ok {
 			code = exit.ExitCode()
 		} else if p.err != nil {
 			return fmt.Errorf("%w: %s", p.err, clip(text))

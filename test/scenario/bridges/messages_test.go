@@ -29,7 +29,7 @@ func TestStoredSalesSurviveAnOutage(t *testing.T) {
 	run(t, 1, ours(bothWays)+`deliver: [{ stream: SALES, subjects: "*.data.>" }]`, func(w *world) {
 		w.subscribe(w.cloud, "+/data/#")
 		w.cloud.Stop()
-		export := plan.Export{Subjects: []string{"data.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "york"}}
+		export := plan.Export{Subjects: []string{"data.>"}, To: "SALES", Prefix: "york"}
 		js, err := w.Connect(w.joinEdge("", plan.Plan{Exports: []plan.Export{export}}), nats.NoReconnect()).JetStream()
 		w.Must("use JetStream", err)
 		for _, n := range numbers(1, 30) {

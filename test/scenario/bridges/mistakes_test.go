@@ -20,7 +20,7 @@ import (
 const deliverSales = `deliver: [{ stream: SALES, subjects: "*.data.>" }]`
 
 func exportOf(subjects, to string) plan.Export {
-	return plan.Export{Subjects: []string{subjects}, To: to, ExportSettings: plan.ExportSettings{Prefix: "york"}}
+	return plan.Export{Subjects: []string{subjects}, To: to, Prefix: "york"}
 }
 
 // openShop returns the function with which a new shop sells.

@@ -20,7 +20,7 @@ func (w *world) admit(m, above *scenario.Machine, x plan.Export, prefix string) 
 	x.To, x.Prefix = "SALES", prefix
 	var token string
 	w.Await("invite "+m.Name, func() (err error) {
-		token, err = above.Invite(m.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
+		token, err = above.Invite(m.Name, registry.Rights{Exports: []plan.Export{x}})
 		return err
 	})
 	w.Must("join", m.Join(token))

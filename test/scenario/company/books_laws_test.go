@@ -240,7 +240,7 @@ func (b *books) writtenRows() (payloads [][]byte) {
 
 // check closes the books, as an accountant does. Gaps need a cause, and after a signature nothing may wait.
 func (b *books) check() error {
-	req := completeness.Request{Interval: completeness.Interval{Until: b.closing}, Fresh: true}
+	req := completeness.Request{Until: b.closing, Fresh: true}
 	answer, err1 := b.ask(req)
 	req.Fresh, req.AtHub = false, true
 	r, err2 := b.ask(req)

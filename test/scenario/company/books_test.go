@@ -126,7 +126,7 @@ func (b *books) reconcile() { _, _ = b.ask(completeness.Request{Fresh: true}) }
 
 // sign closes the gaps of all shops, or the gaps and the waiting time of one.
 func (b *books) sign(shop string, atHub bool) error {
-	req := periods.CloseRequest{Request: completeness.Request{AtHub: atHub}, Reason: "keyed in"}
+	req := periods.CloseRequest{AtHub: atHub, Reason: "keyed in"}
 	if shop != "all" {
 		req.Pattern = shop
 	}

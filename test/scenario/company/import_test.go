@@ -50,7 +50,7 @@ const importParams params = " max=0|0|0|8000|50000 priority=normal|high|low paus
 
 func (im *imported) edit(filter string, a args) {
 	im.confirm()
-	next := importEdit{Import: plan.Import{Stream: im.cfg.Name}, removed: a.yes("remove"), from: time.Now()}
+	next := importEdit{Stream: im.cfg.Name, removed: a.yes("remove"), from: time.Now()}
 	e := registry.Edit{Remove: next.removed}
 	if !next.removed {
 		next.Filter = filter

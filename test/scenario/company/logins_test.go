@@ -85,7 +85,7 @@ func (a *cashiers) give(shop *machine, secrets []string, force bool) (done bool)
 		}
 		group := registry.Group{Edges: []string{shop.Name}, Rights: view.Essence()}
 		group.Clients = &logins.Set{Users: []logins.User{{Name: cashierUser, Passwords: secrets}}}
-		req := planning.FleetRequest{Force: force, Overwrite: true, Intent: planning.Intent{Yes: true}}
+		req := planning.FleetRequest{Force: force, Overwrite: true, Yes: true}
 		req.Groups, req.Secrets = []registry.Group{group}, map[string]string{}
 		for _, name := range secrets {
 			req.Secrets[name] = keyOfSecret(name)

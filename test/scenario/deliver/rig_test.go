@@ -35,7 +35,7 @@ const (
 // recipe returns the plan of the manual.
 func recipe() plan.Plan {
 	return plan.Plan{
-		Exports: []plan.Export{{Subjects: []string{"data.>"}, To: "DATA", ExportSettings: plan.ExportSettings{Prefix: "plant", Keep: "1h"}}},
+		Exports: []plan.Export{{Subjects: []string{"data.>"}, To: "DATA", Prefix: "plant", Keep: "1h"}},
 		Imports: []plan.Import{{Stream: "CMD", Filter: "plant.cmd.>", Deliver: true, Prefix: "plant"}},
 	}
 }

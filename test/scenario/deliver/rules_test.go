@@ -217,9 +217,10 @@ func TestSecondCopiesAreRefused(t *testing.T) {
 
 func TestEntriesOfTheEdgesOwnFile(t *testing.T) {
 	run(t, 1, 1, func(w *world) {
-		token, err := w.hub.Invite("plant", registry.Rights{Streams: []string{"DATA"}, Plan: plan.Plan{
+		token, err := w.hub.Invite("plant", registry.Rights{
+			Streams: []string{"DATA"},
 			Imports: []plan.Import{{Stream: "CMD"}}, Live: []plan.Live{{Up: "data.>", Prefix: "plant"}},
-		}})
+		})
 		w.Must("invite", err)
 		w.Must("join", w.edge.Join(token))
 		const own = withMQTT + `exports: [{ subjects: "data.>", to: DATA, prefix: plant }], imports: [{ stream: CMD, filter: "plant.cmd.>", deliver: true%s }]`

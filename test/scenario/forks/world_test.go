@@ -36,7 +36,7 @@ type cell struct {
 // newWorld takes readers whose origins are at the same end.
 func newWorld(s *scenario.Site, nodes int, readers []reader) *world {
 	w := &world{Site: s, originAt: readers[0].origin, clients: map[*scenario.Machine]*nats.Conn{}}
-	rights := registry.Rights{Plan: plan.Plan{Manage: true}}
+	rights := registry.Rights{Manage: true}
 	for _, r := range readers {
 		c := &cell{world: w, reader: r, from: "ORIGIN_" + r.name, to: "TARGET_" + r.name}
 		w.cells = append(w.cells, c)

@@ -68,7 +68,7 @@ func (c *chain) apply(text string) (result planning.FleetResult) {
 	c.Must("write the fleet file", os.WriteFile(path, []byte(text), 0o600))
 	file, _, err := fleetfile.Read(path)
 	c.Must("read the fleet file", err)
-	req := planning.FleetRequest{File: file, Intent: planning.Intent{Yes: true}}
+	req := planning.FleetRequest{File: file, Yes: true}
 	c.Await("apply", func() error { return c.hub().Do(planning.FleetApplyCommand, req, &result) })
 	return result
 }
@@ -82,7 +82,7 @@ func (c *chain) pause(pattern, until string) (results []upkeep.ProfileResult) {
 
 // admit lets a machine join. Without exports, it gets those of the fleet file.
 func (c *chain) admit(m *scenario.Machine, exports ...plan.Export) *scenario.Machine {
-	token, err := c.hub().Invite(m.Name, registry.Rights{Plan: plan.Plan{Exports: exports}})
+	token, err := c.hub().Invite(m.Name, registry.Rights{Exports: exports})
 	c.Must("invite", err)
 	c.Must("join", m.Join(token))
 	return m
@@ -118,7 +118,7 @@ func (c *chain) sell(shop *scenario.Machine, n int) {
 // states returns each edge's worst state in the time up to until, as `hub reconcile` lists them.
 func (c *chain) states(until time.Time) (string, error) {
 	var r completeness.Report
-	err := c.hub().Do(completeness.ReportCommand, completeness.Request{Stream: "SALES", Interval: completeness.Interval{Until: until}, Fresh: true}, &r)
+	err := c.hub().Do(completeness.ReportCommand, completeness.Request{Stream: "SALES", Until: until, Fresh: true}, &r)
 	if err != nil || len(r.Blocks) != 1 || r.Blocks[0].Problem != "" || len(r.Silent) > 0 {
 		return "", fmt.Errorf("%+v, %v", r, err)
 	}

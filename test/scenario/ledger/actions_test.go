@@ -252,9 +252,9 @@ func (r *run) toggleEdgeDisk() bool {
 // subject for each of the routes. For example, the route "ab>A" exports the subjects a and b to the
 // hub's stream A.
 func (r *run) configure(routes ...string) []transfer.Export {
-	exports := []transfer.Export{{Stream: "RING", To: "R", ExportSettings: plan.ExportSettings{OnFull: pick(r, plan.Reject, plan.DropOldest)}}, {Stream: "VALUES", To: "V"}, {Stream: "COPY", To: "M"}}
+	exports := []transfer.Export{{Stream: "RING", To: "R", OnFull: pick(r, plan.Reject, plan.DropOldest)}, {Stream: "VALUES", To: "V"}, {Stream: "COPY", To: "M"}}
 	for _, route := range routes {
-		x := transfer.Export{To: route[len(route)-1:], ExportSettings: plan.ExportSettings{Keep: plan.DurationOf(pick(r, 0, 0, time.Hour)), OnFull: pick(r, "", plan.DropOldest)}}
+		x := transfer.Export{To: route[len(route)-1:], Keep: plan.DurationOf(pick(r, 0, 0, time.Hour)), OnFull: pick(r, "", plan.DropOldest)}
 		for _, subject := range route[:len(route)-2] {
 			x.Subjects = append(x.Subjects, string(subject))
 		}

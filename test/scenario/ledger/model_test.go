@@ -214,7 +214,7 @@ func agree(hub, edge *fleet.Edge, restored, paused bool, damaged map[int]string)
 	want, got := sum(edge.Exports), sum(hub.Exports)
 	for _, x := range hub.Exports {
 		if x.Carried != nil {
-			carried := sum([]fleet.Export{{ExportReport: fleet.ExportReport{Ledger: x.Carried}}})
+			carried := sum([]fleet.Export{{Ledger: x.Carried}})
 			want.Add(&carried)
 		}
 	}

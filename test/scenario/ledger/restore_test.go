@@ -367,7 +367,7 @@ func (r *run) loseFile() {
 
 // A lost file takes the export's position with it. The cause is damage all the same.
 func TestLostFileIsDamage(t *testing.T) {
-	withExport(t, transfer.Export{Subjects: []string{"a"}, To: "A", ExportSettings: plan.ExportSettings{Keep: plan.NoKeep}}, func(t *testing.T, r *run) {
+	withExport(t, transfer.Export{Subjects: []string{"a"}, To: "A", Keep: plan.NoKeep}, func(t *testing.T, r *run) {
 		r.edge.put("a", 1, 2, 3)
 		r.settle()
 		r.edge.Stop()

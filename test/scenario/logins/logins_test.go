@@ -362,7 +362,7 @@ func TestNarrowerPermissionsNeedYesAndAnUndoMendsThem(t *testing.T) {
 			c.T.Error("the till sells without the permission")
 		}
 		c.wantAlarms("export_refused")
-		c.answer(c.hub, planning.FleetUndoCommand, planning.FleetRequest{Intent: planning.Intent{Yes: true}})
+		c.answer(c.hub, planning.FleetUndoCommand, planning.FleetRequest{Yes: true})
 		time.Sleep(settle)
 		c.Must("sell", sell(nc))
 	})

@@ -206,7 +206,7 @@ func TestIdleLinkStaysIdle(t *testing.T) {
 	run(t, 1, layout{nodes: 1, within: 3 * time.Hour}, func(w *world) {
 		hub := w.office[0]
 		plain := w.Edge(gatewaySettings, "plain")
-		token, err := hub.Invite("plain", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+		token, err := hub.Invite("plain", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}})
 		w.Must("invite", err)
 		w.Must("join", plain.Join(token))
 		w.start("lathe")

@@ -163,7 +163,7 @@ func (w *world) tryApply(at *scenario.Machine, entry string) error {
 	w.Must("save the fleet file", os.WriteFile(path, fmt.Appendf(nil, `groups: [{ edges: ["gw*", "hull"], orders: [%s] }]`, entry), 0o600))
 	file, _, err := fleetfile.Read(path)
 	w.Must("read the fleet file", err)
-	request := planning.FleetRequest{File: file, Intent: planning.Intent{Yes: true}}
+	request := planning.FleetRequest{File: file, Yes: true}
 	var r planning.FleetResult
 	err = at.Do(planning.FleetApplyCommand, request, &r)
 	if err == nil && !r.Done {
@@ -187,7 +187,7 @@ func (w *world) join(m, above *scenario.Machine, name string) {
 func (w *world) swap(g *gateway) {
 	w.T.Helper()
 	old := g.computer
-	request := &planning.InviteRequest{Name: g.name, Replace: true, Collect: !old.scrapped, Valid: time.Hour, Intent: planning.Intent{Yes: true}}
+	request := &planning.InviteRequest{Name: g.name, Replace: true, Collect: !old.scrapped, Valid: time.Hour, Yes: true}
 	var response planning.InviteResponse
 	w.Await("replace "+g.name, func() error { return running(w.hubs()).Do(request.Command(), request, &response) })
 	old.listed = map[uint64]bool{}

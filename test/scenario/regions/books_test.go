@@ -16,7 +16,7 @@ import (
 // wantBooks waits until a node gives these states for all time up to now. Silent clusters follow them.
 func (w *world) wantBooks(m *scenario.Machine, want string) {
 	w.T.Helper()
-	req := completeness.Request{AtHub: true, Fresh: true, Interval: completeness.Interval{Until: time.Now()}}
+	req := completeness.Request{AtHub: true, Fresh: true, Until: time.Now()}
 	w.shows("the periods at "+m.Name, want, func() any {
 		var r completeness.Report
 		w.Must("hub reconcile", m.Do(completeness.ReportCommand, req, &r))
@@ -50,7 +50,7 @@ func TestBooksOfTwoRegions(t *testing.T) {
 		w.wantBooks(w.north.nodes[0], "[bath gap leeds complete] []")
 		for i, m := range []*scenario.Machine{w.north.nodes[1], w.south.nodes[1]} {
 			var done periods.CloseResult
-			w.Must("close", m.Do(periods.CloseCommand, periods.CloseRequest{Request: completeness.Request{AtHub: true}, Reason: "burnt"}, &done))
+			w.Must("close", m.Do(periods.CloseCommand, periods.CloseRequest{AtHub: true, Reason: "burnt"}, &done))
 			want := []periods.CloseResult{{Elsewhere: []string{"south"}}, {Gaps: 1, From: done.From, Until: done.Until}}[i]
 			if fmt.Sprint(done) != fmt.Sprint(want) {
 				t.Fatalf("%s has done %+v", m.Name, done)

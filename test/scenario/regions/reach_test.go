@@ -150,7 +150,7 @@ func TestEdgesOwnClusterAcceptsARecreatedBucket(t *testing.T) {
 func TestImportOfAStalledMirrorIsStale(t *testing.T) {
 	run(t, 1, func(w *world) {
 		w.addStream(w.south, nats.StreamConfig{Name: "COPY", Mirror: &nats.StreamSource{Name: prices}})
-		w.open(w.south, "rome", "", registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "COPY"}}}})
+		w.open(w.south, "rome", "", registry.Rights{Imports: []plan.Import{{Stream: "COPY"}}})
 		w.wantRow(w.south, "current", importState)
 		w.cutGateway()
 		w.wantRow(w.south, "stale, lacks 0: the hub's stream does not copy KV_PRICES", importState)
@@ -164,7 +164,7 @@ func TestWritesToAFarImportAreStoredOnce(t *testing.T) {
 	run(t, 1, func(w *world) {
 		w.addStream(w.north, nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}})
 		rome := w.open(w.south, "rome", "mqtt { host: 0.0.0.0, port: 1883 }", registry.Rights{
-			Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
+			Imports: []plan.Import{{Stream: "JOBS"}}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
 		})
 		w.wantRow(w.south, "current", importState)
 		conn, err := rome.Dial(1883)

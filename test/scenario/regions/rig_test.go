@@ -119,9 +119,9 @@ func (w *world) cutGateway() {
 
 // shopRights is the plan of the manual, with a protected import.
 func shopRights() registry.Rights {
-	return registry.Rights{Plan: plan.Plan{
+	return registry.Rights{
 		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}, Imports: []plan.Import{{Stream: prices, Protect: plan.On}},
-	}}
+	}
 }
 
 func (w *world) open(r *region, name, settings string, rights registry.Rights) *client {

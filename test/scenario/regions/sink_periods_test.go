@@ -15,7 +15,7 @@ func TestSinkHasThePeriodsOfBothRegions(t *testing.T) {
 			t.Helper()
 			w.sell(1, oslo, rome)
 			time.Sleep(time.Second)
-			req := completeness.Request{Sink: "SALES", Interval: completeness.Interval{Until: time.Now()}, Fresh: true}
+			req := completeness.Request{Sink: "SALES", Until: time.Now(), Fresh: true}
 			w.shows("the periods", "["+want+"]", func() any {
 				var r completeness.Report
 				w.Must("reconcile", at.Do(completeness.ReportCommand, req, &r))

@@ -219,7 +219,7 @@ func TestExportEditsInACluster(t *testing.T) {
 
 		// The backlog follows the subjects to another stream of head office.
 		closed := plan.Schedule(time.Now().Add(6*time.Hour).Format("15:04-") + time.Now().Add(7*time.Hour).Format("15:04"))
-		sales := registry.Rights{Plan: plan.Plan{Exports: wider.Exports}}
+		sales := registry.Rights{Exports: wider.Exports}
 		s.edit(registry.Edit{Entries: sales, Schedule: &closed})
 		quiesce()
 		delivered := slices.Clone(s.sold)

@@ -92,7 +92,7 @@ func TestWhatComesDownIsNotExported(t *testing.T) {
 
 func TestDomainsReachOneTier(t *testing.T) {
 	runChain(t, tierSettings{}, func(c *chain) {
-		everything := registry.Rights{Plan: plan.Plan{Manage: true, HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{">", "$JS.>"}}}}
+		everything := registry.Rights{Manage: true, HubAPI: true, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{">", "$JS.>"}}}}
 		c.join(c.plant, c.office, "plant", everything)
 		c.join(c.gw, c.plant, "gw", everything)
 		for _, m := range c.all() {

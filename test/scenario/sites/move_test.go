@@ -65,7 +65,7 @@ func TestClusteredShopMovesBelowAPlant(t *testing.T) {
 				s.wantLedger(3, 0, 0)
 				s.Cut(s.office, s.nodes...)
 				s.sell(holder, 1)
-				token, err := plant.Invite("leeds", registry.Rights{Plan: plan.Plan{Exports: commonPlan().Exports}})
+				token, err := plant.Invite("leeds", registry.Rights{Exports: commonPlan().Exports})
 				s.Must("invite", err)
 				s.Must("join", other.JoinWith(token, config.Choices{NoResend: noResend}))
 				s.shows("the unsent sale", "sale-3]", func() any { return s.payloads(plant, "SALES") })

@@ -35,7 +35,7 @@ func TestPlantBecomesACluster(t *testing.T) {
 		w.wantCheck(w.office, "export_lost: edge plant") // for the swap, or for the messages that have aged out
 		w.wantCheck(w.office, ").]")                     // there is no computer to collect
 		time.Sleep(time.Minute)
-		request := periods.CloseRequest{Request: completeness.Request{Pattern: "plant"}, Reason: "clustered"}
+		request := periods.CloseRequest{Pattern: "plant", Reason: "clustered"}
 		w.Must("close", w.office.Do(periods.CloseCommand, request, &periods.CloseResult{}))
 		w.wantPeriod("closed")
 		w.wantCheck(w.office, "[]")
@@ -108,7 +108,7 @@ func TestExportedStreamIsMistyped(t *testing.T) {
 		w.sell(gateway, 1)
 		doubted := func() any {
 			var r completeness.Report
-			w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{Fresh: true, Interval: completeness.Interval{Until: time.Now()}}, &r))
+			w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{Fresh: true, Until: time.Now()}, &r))
 			return r.Absent
 		}
 		w.shows("the doubts", "map[plant:it exports the stream SALE,", doubted)
@@ -131,7 +131,7 @@ func TestRestoredPlantRefusesAGateway(t *testing.T) {
 		plant.Start()
 		sign := func() {
 			time.Sleep(2 * time.Minute)
-			request := periods.CloseRequest{Request: completeness.Request{Pattern: "plant"}, Reason: "restored"}
+			request := periods.CloseRequest{Pattern: "plant", Reason: "restored"}
 			w.Must("close", w.office.Do(periods.CloseCommand, request, &periods.CloseResult{}))
 		}
 		sign()

@@ -56,8 +56,8 @@ func errorOf[T any](_ T, err error) error { return err }
 
 // exporting returns the rights to send a stream, or subjects, to SALES.
 func exporting(stream string, subjects ...string) registry.Rights {
-	x := plan.Export{Stream: stream, Subjects: subjects, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "{name}"}}
-	return registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
+	x := plan.Export{Stream: stream, Subjects: subjects, To: "SALES", Prefix: "{name}"}
+	return registry.Rights{Exports: []plan.Export{x}}
 }
 
 // join lets m join the hub above under a name.
@@ -146,7 +146,7 @@ func (w *world) wantCheck(m *scenario.Machine, want string) {
 // period returns what `hub reconcile` at head office says about all time up to until.
 func (w *world) period(until time.Time) string {
 	var r completeness.Report
-	w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{AtHub: true, Fresh: true, Interval: completeness.Interval{Until: until}}, &r))
+	w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{AtHub: true, Fresh: true, Until: until}, &r))
 	var states []any
 	for _, b := range r.Blocks {
 		for _, s := range b.Shops {

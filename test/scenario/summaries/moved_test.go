@@ -56,8 +56,8 @@ func TestLateDeathAtAReplacedComputer(t *testing.T) {
 				node.Disconnect()
 				time.Sleep(2 * time.Minute)
 			}
-			export := plan.Export{Subjects: []string{"spBv1//0.>"}, To: "OUT", ExportSettings: plan.ExportSettings{Reduce: "changes read=sparkplug"}}
-			s.Must("join", p.edge.Join(must(p.hub.Invite("plant", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{export}}}))))
+			export := plan.Export{Subjects: []string{"spBv1//0.>"}, To: "OUT", Reduce: "changes read=sparkplug"}
+			s.Must("join", p.edge.Join(must(p.hub.Invite("plant", registry.Rights{Exports: []plan.Export{export}}))))
 			publish(p.edge, "NBIRTH", birth)
 
 			collect := func() {

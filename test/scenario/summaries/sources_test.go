@@ -145,10 +145,10 @@ func TestRuleWithTokensHidesItsSources(t *testing.T) {
 func TestSourcesInACluster(t *testing.T) {
 	scenario.Run(t, 1, func(s *scenario.Site) {
 		hubs, p := s.Hubs("", "a", "b", "c"), &plant{Site: s, edge: s.Edge("", "plant")}
-		x := plan.Export{Subjects: []string{"plant.>"}, To: "OUT", ExportSettings: plan.ExportSettings{ExpectEach: "1h"}}
+		x := plan.Export{Subjects: []string{"plant.>"}, To: "OUT", ExpectEach: "1h"}
 		var token string
 		s.Await("invite", func() (err error) {
-			token, err = hubs[0].Invite("plant", registry.Rights{Streams: []string{"OUT"}, Plan: plan.Plan{Exports: []plan.Export{x}}})
+			token, err = hubs[0].Invite("plant", registry.Rights{Streams: []string{"OUT"}, Exports: []plan.Export{x}})
 			return err
 		})
 		s.Must("join", p.edge.Join(token))

@@ -37,7 +37,7 @@ func connect(s *scenario.Site, m *scenario.Machine) *node {
 // join links the edge to the hub, with one export.
 func (n *node) join(t *testing.T, hub *scenario.Machine, x plan.Export) {
 	t.Helper()
-	token, err := hub.Invite(n.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
+	token, err := hub.Invite(n.Name, registry.Rights{Exports: []plan.Export{x}})
 	check(t, err)
 	check(t, n.Join(token))
 }

@@ -186,7 +186,7 @@ func (f *farFeed) Next(ctx context.Context) (*origin.Batch, error) {
 			f.through += msgs[i].Seq
 			msgs[i].Seq = f.through
 		}
-		return &origin.Batch{Copy: command.Copy{To: command.CopyPosition{Through: f.through}, Msgs: msgs}}, nil
+		return &origin.Batch{To: command.CopyPosition{Through: f.through}, Msgs: msgs}, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

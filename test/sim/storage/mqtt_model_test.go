@@ -89,7 +89,7 @@ func (f *factory) publish(d *device) {
 		return
 	}
 	name := fmt.Sprintf("%s%04d", d.id, len(f.qos))
-	s := &sending{Message: mqtttest.Message{Topic: "p/" + d.id, Payload: name, ID: id, QoS: uint8(min(1+f.rng.IntN(4), 2))}}
+	s := &sending{Topic: "p/" + d.id, Payload: name, ID: id, QoS: uint8(min(1+f.rng.IntN(4), 2))}
 	if d.version == packet.V5 {
 		s.Payload, s.Properties = "21.5", mqtttest.User("name", name)
 	}

@@ -25,7 +25,7 @@ func TestMQTTCrashBetweenAnyTwoPackets(t *testing.T) {
 		const packets = 4 // the clients get PUBREC and PUBCOMP, and PUBLISH and PUBREL
 		for _, power := range []bool{false, true} {
 			for read := range packets + 1 {
-				s := &sending{Message: mqtttest.Message{Topic: "p/a", Payload: fmt.Sprint("a", len(f.qos)), QoS: 2, ID: 1}}
+				s := &sending{Topic: "p/a", Payload: fmt.Sprint("a", len(f.qos)), QoS: 2, ID: 1}
 				f.qos[s.Payload], from.sending = 2, append(from.sending, s)
 				from.out <- s.Encode(from.version)
 				for i := range read {

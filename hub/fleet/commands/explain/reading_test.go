@@ -9,7 +9,7 @@ import (
 )
 
 func TestWhySaysHowToReadExports(t *testing.T) {
-	shop := fleet.Edge{Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALES"}}, {ExportReport: fleet.ExportReport{Stream: "LOG", To: "LOGS"}}}}
+	shop := fleet.Edge{Exports: []fleet.Export{{Subjects: []string{"pos.>"}, To: "SALES"}, {Stream: "LOG", To: "LOGS"}}}
 	for q, exported := range map[admin.WhyRequest]bool{
 		{Subject: "pos.1"}: true, {Subject: "store-42.pos.1"}: true, {Subject: "stock.1"}: false, {Subject: "pos.1", Account: "OTHER"}: false,
 	} {
@@ -21,7 +21,7 @@ func TestWhySaysHowToReadExports(t *testing.T) {
 }
 
 func TestWhyNamesAFailingExport(t *testing.T) {
-	steps := pausedExports(&fleet.Edge{Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "POS", To: "SALES", Error: "it is sealed"}}, {ExportReport: fleet.ExportReport{Stream: "LOG", To: "LOGS"}}}}, "x")
+	steps := pausedExports(&fleet.Edge{Exports: []fleet.Export{{Stream: "POS", To: "SALES", Error: "it is sealed"}, {Stream: "LOG", To: "LOGS"}}}, "x")
 	if len(steps) != 1 || steps[0].Reached || !strings.Contains(steps[0].Detail, "it is sealed") {
 		t.Errorf("%+v", steps)
 	}

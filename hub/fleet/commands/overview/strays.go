@@ -15,7 +15,7 @@ func (b *Builder) addStrays(r *fleet.Report, strays []registry.Stray) {
 		row := fleet.Edge{
 			Name: m.Name, Version: m.Version, Address: m.Addr, Seen: m.First, Stranger: true, Refused: m.Code.Kind().Title,
 			Exports: []fleet.Export{}, Stray: new(b.strayCondition(m)),
-			EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
+			Disk: fleet.Disk{Free: -1},
 		}
 		if m.Code == health.RefusedDeviceRuns { // the others share their key with a listed edge
 			row.ID = m.Key

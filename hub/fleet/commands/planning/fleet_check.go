@@ -62,7 +62,7 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 		g := &c.req.Groups[i]
 		for _, edge := range slices.Compact(slices.Sorted(slices.Values(g.Edges))) {
 			if !strings.Contains(edge, "*") && c.groupOf(edge) == i {
-				requests = append(requests, registry.Request{Name: edge, Rights: registry.Rights{Account: g.Account}, Valid: time.Hour})
+				requests = append(requests, registry.Request{Name: edge, Account: g.Account, Valid: time.Hour})
 			}
 		}
 	}

@@ -26,8 +26,10 @@ func TestDeliveriesAreCheckedBeforeTheFirstEdge(t *testing.T) {
 		{"*", "*.cmd.>", "{name}.cmd.>", "{name}", ""},
 		{"york", "york.cmd.>", "", "{name}", ""},
 	} {
-		g := registry.Group{Edges: []string{c.edge}}
-		g.Imports = []plan.Import{{Stream: "CMD", Filter: c.filter, Prefix: c.prefix, Deliver: true}}
+		g := registry.Group{
+			Edges:   []string{c.edge},
+			Imports: []plan.Import{{Stream: "CMD", Filter: c.filter, Prefix: c.prefix, Deliver: true}},
+		}
 		change := &fleetChange{req: &FleetRequest{}}
 		change.req.Groups = []registry.Group{g}
 		change.groupOf = registry.GroupFinder(change.req.Groups, nil)

@@ -79,7 +79,7 @@ func (p *Planner) Commands() commands.Table {
 }
 
 func (p *Planner) serveInvite(ctx context.Context, name string, request []byte) (any, error) {
-	req := &InviteRequest{Intent: Intent{DryRun: name == inviteDryRunCommand}}
+	req := &InviteRequest{DryRun: name == inviteDryRunCommand}
 	if err := commands.Decode(request, req); err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (p *Planner) serveInvite(ctx context.Context, name string, request []byte) 
 }
 
 func (p *Planner) serveSet(ctx context.Context, name string, request []byte) (any, error) {
-	req := &SetRequest{Intent: Intent{DryRun: name == setDryRunCommand}}
+	req := &SetRequest{DryRun: name == setDryRunCommand}
 	if err := commands.Decode(request, req); err != nil {
 		return nil, err
 	}

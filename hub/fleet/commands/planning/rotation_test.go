@@ -19,7 +19,7 @@ func rotator(tb testing.TB, shops int) (rotate func()) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	rights := registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}}
+	rights := registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}
 	invited, err := reg.InviteMany("shop", shops, func(name string) (registry.Request, error) {
 		return registry.Request{Name: name, Rights: rights, Valid: time.Hour}, nil
 	})

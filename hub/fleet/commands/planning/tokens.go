@@ -28,7 +28,7 @@ func (p *Planner) newTokenChooser(needed, raw bool, account string, listed []inv
 	return &tokenChooser{Planner: p, needed: needed, raw: raw, chosen: map[string]string{}, users: sync.OnceValue(func() map[[2]string]int {
 		targets := p.Registry.Targets()
 		for _, n := range listed {
-			targets = append(targets, registry.Target{Name: n.Name, Rights: registry.Rights{Account: account}})
+			targets = append(targets, registry.Target{Name: n.Name, Account: account})
 		}
 		seen, users := map[string]bool{}, map[[2]string]int{}
 		for _, t := range targets {

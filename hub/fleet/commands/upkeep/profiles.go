@@ -150,8 +150,10 @@ func (s *Service) editProfiles(ctx context.Context, command string, request []by
 	var results []ProfileResult
 	for _, name := range names {
 		_, isChanged := slices.BinarySearch(changed, name)
-		r := ProfileResult{Name: name, Changed: isChanged, Profile: s.Registry.Profiles()[name].At(time.Now())}
-		r.Conflict = conflicts[name]
+		r := ProfileResult{
+			Name: name, Changed: isChanged, Profile: s.Registry.Profiles()[name].At(time.Now()),
+			Conflict: conflicts[name],
+		}
 		r.describeSignOff(reports[name])
 		results = append(results, r)
 	}

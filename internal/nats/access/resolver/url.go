@@ -75,8 +75,7 @@ func (u *URL) Fetch(ctx context.Context, key string) (string, error) {
 	}
 	res, err := u.client.Do(req)
 	if err != nil {
-		var named *url.Error // unwrap such an error, because it names the URL, and the function fail adds the URL too
-		if errors.As(err, &named) {
+		if named, ok := errors.AsType[*url.Error](err); ok { // it names the URL, and so does the function fail
 			err = named.Err
 		}
 		return fail(err)

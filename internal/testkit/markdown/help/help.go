@@ -45,13 +45,14 @@ func Commands(root *cobra.Command, hubPage string) string {
 
 // helpOf returns a command's description, usage and flags.
 func helpOf(c *cobra.Command, earlier []*cobra.Command) string {
-	usage := strings.TrimSuffix(c.UseLine(), " [flags]")
+	var usage strings.Builder
+	usage.WriteString(strings.TrimSuffix(c.UseLine(), " [flags]"))
 	for _, name := range commonFlags {
 		if f := c.LocalFlags().Lookup(name); f != nil && isCommon(f) {
-			usage += " [--" + name + "]"
+			usage.WriteString(" [--" + name + "]")
 		}
 	}
-	help := cmp.Or(strings.TrimSpace(c.Long), c.Short) + "\n\nUsage: " + usage + "\n"
+	help := cmp.Or(strings.TrimSpace(c.Long), c.Short) + "\n\nUsage: " + usage.String() + "\n"
 	if flags := flagsOf(c, earlier); flags != "" {
 		help += "\n" + flags
 	}

@@ -54,7 +54,7 @@ func TestAlertsAboutPeriods(t *testing.T) {
 func TestEdgesOfASite(t *testing.T) {
 	src, below := source(t), &fleet.Below{Edges: 3, States: map[fleet.State]int{fleet.Awaited: 3}, Failing: 1, Waiting: 310, Lost: fleet.Count{Msgs: 37}}
 	src.Fleet = func() (fleet.Report, bool) {
-		return fleet.Report{Edges: []fleet.Edge{{Name: "shop"}, {Name: "plant", EdgeReport: fleet.EdgeReport{Below: below}}}}, true
+		return fleet.Report{Edges: []fleet.Edge{{Name: "shop"}, {Name: "plant", Below: below}}}, true
 	}
 	all := gather(t, src)
 	got := fmt.Sprint(all["petiole_site_edges"], all["petiole_site_failing_edges"], all["petiole_site_waiting_messages"], all["petiole_site_lost_messages"])

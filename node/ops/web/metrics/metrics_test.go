@@ -20,7 +20,6 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/sample"
 	"petiole/node"
 	"petiole/node/ops/admin"
@@ -72,9 +71,9 @@ func source(t *testing.T) *metrics.Inputs {
 		Program: "hub", Version: "1", Broker: n.Broker, Engine: n.Engine, Healthy: func() bool { return true },
 		Fleet: func() (fleet.Report, bool) {
 			r, ok := edges.Report(sample.Start)
-			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Budget: plan.Budget{Monthly: 4e6}, Used: 1e6}, 600_000
+			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Monthly: 4e6, Used: 1e6}, 600_000
 			r.Edges[0].Below = &fleet.Below{}
-			readings := fleet.Export{ExportReport: fleet.ExportReport{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Repeated: 1, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}}
+			readings := fleet.Export{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Repeated: 1, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}
 			r.Edges[0].Exports = append([]fleet.Export{readings}, r.Edges[0].Exports...)
 			r.Edges[0].Completeness = []fleet.Completeness{{Stream: "SALES", Through: sample.Start}}
 			r.Rollout = sample.Rollout(r.Edges)
@@ -241,7 +240,7 @@ func TestManyEdges(t *testing.T) {
 	src.Fleet = func() (fleet.Report, bool) {
 		r := fleet.Report{Edges: make([]fleet.Edge, edges)}
 		for i := range r.Edges {
-			r.Edges[i] = fleet.Edge{Name: "till\xff", ID: string(rune('A' + i)), Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "A", To: "B"}}, {ExportReport: fleet.ExportReport{Stream: "A", To: "B"}}}}
+			r.Edges[i] = fleet.Edge{Name: "till\xff", ID: string(rune('A' + i)), Exports: []fleet.Export{{Stream: "A", To: "B"}, {Stream: "A", To: "B"}}}
 		}
 		return r, true
 	}

@@ -71,7 +71,7 @@ func TestCompare(t *testing.T) {
 	})
 	t.Run("pairs", func(t *testing.T) {
 		t.Parallel()
-		o := &options{search: search{servers: servers, work: t.TempDir(), report: t.Output()}, hub: *hubFlag, files: []string{"testdata/pairs/accounts.txt", "testdata/pairs/groups.txt"}}
+		o := &options{servers: servers, work: t.TempDir(), report: t.Output(), hub: *hubFlag, files: []string{"testdata/pairs/accounts.txt", "testdata/pairs/groups.txt"}}
 		if err := runPairs(t.Context(), o); err != nil {
 			t.Error(err)
 		}

@@ -51,7 +51,7 @@ func main() {
 }
 
 func parse(args []string) (*options, error) {
-	o := &options{search: search{report: os.Stdout}}
+	o := &options{report: os.Stdout}
 	fs := flag.NewFlagSet("compare", flag.ContinueOnError)
 	fs.Uint64Var(&o.first, "seed", 1, "first seed")
 	fs.IntVar(&o.count, "count", 0, "seeds to try (default: as many as fit into the time)")

@@ -135,7 +135,7 @@ func (d *device) connect(ctx context.Context, addr string) (err error) {
 	d.client, err = autopaho.NewConnection(ctx, autopaho.ClientConfig{
 		ServerUrls: []*url.URL{{Scheme: "mqtt", Host: addr}}, SessionExpiryInterval: 3600,
 		ReconnectBackoff: autopaho.NewConstantBackoff(20 * time.Millisecond),
-		ClientConfig:     paho.ClientConfig{ClientID: d.topic(), PacketTimeout: time.Hour},
+		ClientID:         d.topic(), PacketTimeout: time.Hour,
 	})
 	return err
 }
