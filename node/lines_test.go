@@ -69,7 +69,7 @@ var malformedLines = []string{
 }
 
 // TestLines compares the response to each of [malformedLines], and whether the connection closes,
-// with nats-server v2.15.2.
+// with nats-server v2.15.4.
 func TestLines(t *testing.T) {
 	const file = "testdata/lines.txt"
 	login := adaMay("publish: b, subscribe: b")

@@ -155,7 +155,7 @@ func operatorSetting(t *testing.T) (conf string, users map[string]string) {
 var varies = regexp.MustCompile(`(_R_)\.\S+ [0-9]+ [0-9]+|(rtt\\":)[0-9]+`)
 
 // TestOperatorOnTheWire compares the responses to an operator's users with those of nats-server
-// v2.15.2.
+// v2.15.4.
 func TestOperatorOnTheWire(t *testing.T) {
 	const file = "testdata/operator.txt"
 	conf, users := operatorSetting(t)

@@ -62,7 +62,7 @@ var newcomers = []struct {
 }
 
 // TestRefusals compares what clients receive from a server with TLS, for every order of handshake
-// and INFO, with nats-server v2.15.2.
+// and INFO, with nats-server v2.15.4.
 func TestRefusals(t *testing.T) {
 	t.Parallel() // the test mostly waits for timeouts
 	const file = "testdata/refusals.txt"

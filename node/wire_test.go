@@ -154,31 +154,11 @@ var dialogues = []dialogue{
 		"2 ",
 	}},
 	{name: "only denied to publish", conf: adaMay(`publish { deny: "p.>" }`), steps: []string{"1 " + asAda + "\nPUB p.a 0\n\nPUB q 0\n\n"}},
-	// nats-server lets a user who is allowed "s.*" subscribe to the wider "s.>". It also refuses a
-	// subscription to "t.x.>" entirely because "t.x.*" is denied. Petiole withholds only the denied
-	// messages.
 	{name: "subscribing", conf: adaMay(`subscribe { allow: ["s.*", "t.>", "_INBOX.>"], deny: ["s.secret", "t.x.*"] }`), steps: []string{
 		"1 " + asAda + "\nSUB s.a 1\nSUB s.* 2\nSUB s.secret 3\nSUB s.> 4\nSUB t.> 5\nSUB t.x.y 6\nSUB t.x.> 7\nSUB _INBOX.a.b 8\nSUB > 9\nSUB s.a q 10\nSUB u q 11\n",
 		"2 " + asBob + "\nPUB s.secret 1\nx\nPUB s.b 1\ny\nPUB t.x.y 1\nx\nPUB t.y 1\ny\nPUB t.x 1\nz\n",
 		"1 ",
-	}, ours: `1
-	"-ERR 'Permissions Violation for Subscription to \"s.secret\"'\r\n"
-	"-ERR 'Permissions Violation for Subscription to \"s.>\"'\r\n"
-	"-ERR 'Permissions Violation for Subscription to \"t.x.y\"'\r\n"
-	"-ERR 'Permissions Violation for Subscription to \">\"'\r\n"
-	"-ERR 'Permissions Violation for Subscription to \"u\" using queue \"q\"'\r\n"
-	"PONG\r\n"
-2
-	"PONG\r\n"
-1
-	"MSG s.b 2 1\r\n"
-	"y\r\n"
-	"MSG t.y 5 1\r\n"
-	"y\r\n"
-	"MSG t.x 5 1\r\n"
-	"z\r\n"
-	"PONG\r\n"
-`},
+	}},
 	{name: "queue groups", conf: adaMay(`subscribe { allow: ["a q1", "b *.dev", "c"], deny: ["c bad", "c >"] }`), steps: []string{
 		"1 " + asAda + "\nSUB a 1\nSUB a q1 2\nSUB a q2 3\nSUB b x.dev 4\nSUB b x.prod 5\nSUB c 6\nSUB c good 7\nSUB c bad 8\n",
 	}},
@@ -274,9 +254,15 @@ var dialogues = []dialogue{
 	{name: "an account is asked for with a wrong password", conf: twoUser, steps: []string{`1 CONNECT {"user":"ada","pass":"x","protocol":7}` + "\n", `2 CONNECT {"user":"ada","pass":"a","account":"A"}` + "\n"}},
 	{name: "subjects of servers", conf: "", steps: []string{
 		"1 " + quiet + "\nSUB > 1\nPUB _GR_.x 0\n\nPUB $GR.x 0\n\nPUB _R_.x 0\n\nPUB $SYS.x 0\n\nPUB $JS.x 0\n\nPUB _GR_ 0\n\n",
-		"1 PUB a _GR_.x 0\n\nPUB a $GR.x 0\n\nPUB a _R_.x 0\n\nPUB a $JS.ACK.x 0\n\nPUB a $JS.FC.x 0\n\nPUB a _INBOX.x 0\n\n",
+		"1 PUB a _GR_.x 0\n\nPUB a $GR.x 0\n\nPUB a _R_.x 0\n\nPUB a $JS.ACK.x 0\n\nPUB a _INBOX.x 0\n\n",
 		"2 CONNECT {}\nPUB a _R_.x 0\n\nPUB $GR.x 0\n\n",
 	}},
+	// nats-server refuses this reply subject. Petiole allows it to a client that could publish there itself.
+	{name: "flow control as a reply subject", conf: "", steps: []string{"1 " + quiet + "\nSUB a 1\nPUB a $JS.FC.x 0\n\n"}, ours: `1
+	"MSG a 1 $JS.FC.x 0\r\n"
+	"\r\n"
+	"PONG\r\n"
+`},
 	{name: "subjects of servers and permissions", conf: adaMay(`publish: ["p", "_GR_.>"]`), steps: []string{"1 " + asAda + "\nPUB q _R_.x 0\n\nPUB p _R_.x 0\n\nPUB _GR_.x 0\n\n"}},
 	{name: "the longest control line", conf: "max_control_line: 64", steps: []string{
 		"1 " + quiet + "\nSUB " + strings.Repeat("a", 62) + " 1\nPUB " + strings.Repeat("a", 62) + " 1\nx\nSUB     " + strings.Repeat("b", 62) + " 2\n",
@@ -299,7 +285,7 @@ var dialogues = []dialogue{
 	}},
 }
 
-// TestOnTheWire compares what clients receive with the output of nats-server v2.15.2, byte for
+// TestOnTheWire compares what clients receive with the output of nats-server v2.15.4, byte for
 // byte. It covers logins, permissions, limits and the errors that close a connection.
 func TestOnTheWire(t *testing.T) {
 	const file = "testdata/wire.txt"

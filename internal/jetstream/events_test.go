@@ -153,7 +153,7 @@ func TestVersionsInMetadata(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = func() string { return "ACME" } })
 	_, js := n.connect()
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowMsgTTL: true, Metadata: map[string]string{"mine": "1", "_nats.ver": "9"}})
-	want := map[string]string{"mine": "1", "_nats.ver": "2.15.2", "_nats.level": "5", "_nats.req.level": "1"}
+	want := map[string]string{"mine": "1", "_nats.ver": "2.15.4", "_nats.level": "5", "_nats.req.level": "1"}
 	check := func(what string, got map[string]string) {
 		t.Helper()
 		a, _ := json.Marshal(got)

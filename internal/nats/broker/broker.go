@@ -27,7 +27,7 @@ import (
 
 // Defaults of [Options]; they are those of nats-server.
 const (
-	DefaultVersion        = "2.15.2"
+	DefaultVersion        = "2.15.4"
 	DefaultPort           = 4222
 	DefaultMaxPayload     = 1 << 20
 	DefaultMaxControlLine = 4096
@@ -54,7 +54,7 @@ type Options struct {
 	ServerName string // shown in INFO; "" is the server's id
 	// Version is advertised in INFO. Clients derive the features they may use
 	// from it, so it has to be a version of nats-server with the same
-	// capabilities, such as "2.15.2" (the default).
+	// capabilities, such as "2.15.4" (the default).
 	Version   string
 	GitCommit string // shown in INFO; may be empty
 

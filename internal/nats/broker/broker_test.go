@@ -322,7 +322,7 @@ func TestEcho(t *testing.T) {
 	}
 }
 
-// TestExact compares the responses with those of nats-server 2.15.2, byte by byte.
+// TestExact compares the responses with those of nats-server 2.15.4, byte by byte.
 func TestExact(t *testing.T) {
 	s := run(t, Options{MaxPayload: 1 << 20})
 	for _, tc := range []struct{ name, send, want string }{
@@ -374,10 +374,10 @@ func TestExact(t *testing.T) {
 }
 
 func TestInfo(t *testing.T) {
-	s := run(t, Options{ServerName: "edge-1", JetStream: true, Version: "2.15.2", ConnectURLs: []string{"10.0.0.1:4222"}})
+	s := run(t, Options{ServerName: "edge-1", JetStream: true, Version: "2.15.4", ConnectURLs: []string{"10.0.0.1:4222"}})
 	r := rawDial(t, s)
 	for _, want := range []string{
-		`INFO {"server_id":"N`, `"server_name":"edge-1"`, `"version":"2.15.2"`, `"proto":1`, `"headers":true`, `"max_payload":1048576`,
+		`INFO {"server_id":"N`, `"server_name":"edge-1"`, `"version":"2.15.4"`, `"proto":1`, `"headers":true`, `"max_payload":1048576`,
 		`"client_id":1`, `"client_ip":"127.0.0.1"`, `"jetstream":true`, `"connect_urls":["10.0.0.1:4222"]`, `"port":` + strconv.Itoa(s.Addr().(*net.TCPAddr).Port),
 	} {
 		if !strings.Contains(r.info, want) {

@@ -143,7 +143,7 @@ func TestMessageTrace(t *testing.T) {
 
 // TestMessageTraceDocument checks the fields other than the events.
 func TestMessageTraceDocument(t *testing.T) {
-	s := run(t, Options{ServerName: "o", Version: "2.15.2", JetStream: true})
+	s := run(t, Options{ServerName: "o", Version: "2.15.4", JetStream: true})
 	nc := dial(t, s, nats.Name("ann"))
 	trace := subscribe(t, nc, "tr")
 	send := func(encoding string) *nats.Msg {
@@ -160,7 +160,7 @@ func TestMessageTraceDocument(t *testing.T) {
 	var doc map[string]any
 	check(t, json.Unmarshal(plain.Data, &doc))
 	server, _ := doc["server"].(map[string]any)
-	if server["name"] != "o" || server["ver"] != "2.15.2" || server["id"] != s.ID() || server["jetstream"] != true {
+	if server["name"] != "o" || server["ver"] != "2.15.4" || server["id"] != s.ID() || server["jetstream"] != true {
 		t.Errorf("server %v", server)
 	}
 	if got, want := fmt.Sprint(doc["request"]), "map[header:map[Nats-Trace-Dest:[tr] a:[1 2]] msgsize:59]"; got != want {

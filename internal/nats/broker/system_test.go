@@ -61,7 +61,7 @@ func TestSystemRequests(t *testing.T) {
 	_, err = ada.QueueSubscribeSync("c.*", "q")
 	check(t, err)
 	check(t, ada.Flush())
-	const server = `"server":{"name":"o","host":"127.0.0.1","ver":"2.15.2","jetstream":false,"flags":0}`
+	const server = `"server":{"name":"o","host":"127.0.0.1","ver":"2.15.4","jetstream":false,"flags":0}`
 	conn := func(cid int, user, name, rest string) string {
 		if name != "" {
 			name = fmt.Sprintf(`,"name":%q`, name)

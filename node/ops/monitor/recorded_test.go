@@ -20,6 +20,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/node"
 )
@@ -45,6 +46,9 @@ func start(t *testing.T, conf string) *server {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "server.conf")
 	text := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: main\nports_file_dir: %q\njetstream { store_dir: %q }\n", dir, filepath.Join(dir, "js")) + conf
+	if *oracle != "" { // nats-server does not know the key, and never asks for a login
+		text = strings.ReplaceAll(text, "http_login: never", "")
+	}
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -239,7 +243,7 @@ func differences(path string, want, got any) (list []string) {
 		}
 		return list
 	}
-	if (name == "ver" || name == "version") && got == nats.Version { // the recording is from an earlier client
+	if (name == "ver" || name == "version") && (got == nats.Version || got == broker.DefaultVersion) { // the recording may be from an earlier client or server
 		return nil
 	}
 	if volatile[name] && reflect.TypeOf(want) == reflect.TypeOf(got) || reflect.DeepEqual(want, got) {
