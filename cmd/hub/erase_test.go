@@ -27,6 +27,7 @@ import (
 //	sell URL ID DATA      publish an acknowledged sale with a Nats-Msg-Id
 //	stores TEXT DIR       demand that a file below DIR has the text
 func TestErase(t *testing.T) {
+	t.Parallel()
 	server := pgtest.ForTest(t)
 	if effort.Full() {
 		if err := server.StartPooler(); err != nil {

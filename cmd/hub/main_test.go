@@ -26,6 +26,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	apptest.RunMoreAtOnce()
 	// The test binary acts as hub, as an edge with only the join command, or as a client, depending
 	// on the name by which a script runs it.
 	testscript.Main(m, map[string]func(){
@@ -40,7 +41,10 @@ func TestMain(m *testing.M) {
 	})
 }
 
-func TestScripts(t *testing.T) { apptest.Run(t, "testdata/script") }
+func TestScripts(t *testing.T) {
+	t.Parallel()
+	apptest.Run(t, "testdata/script")
+}
 
 // client is the command
 //

@@ -4,10 +4,12 @@ package apptest
 
 import (
 	"bytes"
+	"flag"
 	"fmt"
 	"net"
 	"os"
 	"regexp"
+	"runtime"
 	"strconv"
 	"testing"
 	"time"
@@ -17,6 +19,15 @@ import (
 
 // await is how long a script waits for a log line. It is generous enough for a busy machine.
 const await = time.Minute
+
+// RunMoreAtOnce raises the default of go test's flag -parallel, because scripts spend most of their time waiting
+// for the programs' timers. Call it in TestMain.
+func RunMoreAtOnce() {
+	const least = 12
+	if err := flag.Set("test.parallel", strconv.Itoa(max(least, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err) // package testing has defined the flag before TestMain
+	}
+}
 
 // Run runs the scripts in dir. Beside testscript's own, they have the commands
 //
