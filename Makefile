@@ -6,8 +6,9 @@ VERSION ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' node/version.go)
 build:
 	CGO_ENABLED=0 go build -o bin/ ./cmd/...
 
+# The tests beside the product's code, and a shop's week with an outage. `go test ./...` adds all of test/.
 test:
-	GOGC=400 go test -gcflags=petiole/...=-dwarf=false -ldflags=-w -exec 'env -u GOGC' ./...
+	GOGC=400 go test -vet=off -exec 'env -u GOGC' $$(go list ./... | grep -v ^petiole/test/) ./test/scenario/week
 
 lint:
 	.ci/run vet lint

@@ -120,27 +120,35 @@ unskipped() {
 	fi
 }
 
-# with_race PATTERN...: runs the short form of these packages' tests under the race detector.
+# with_race PATTERN...: runs these packages' tests under the race detector, which takes up to seven times as long.
 #
-# It skips packages that start no goroutines and so cannot race: codecs, pure cores, and the checks of
-# the source. It also skips the programs' scripts, which cover the same code as the packages' tests, and
-# the tests in which one goroutine tries every cut or damage of a file. The section "tests" runs all.
+# A race shows when goroutines meet, so it leaves out what only repeats their meetings with other data:
+# the full forms' further seeds and rows, and the tests that these variables name. The section "tests" runs all.
+#
+#   alone       packages that start no goroutines: codecs, pure cores, and the checks of the source
+#   exhaustive  one goroutine tries every cut or damage of a file
+#   idle        hours of simulated time in which only timers run
+#   repeating   many histories of the same machines, which the package's other tests run too
 with_race() {
-	local alone='petiole|petiole/cmd/(edge|hub)|petiole/hub/cluster/meta|petiole/sync/(export|frame|inflight)'
+	local -x PETIOLE_FULL=
+	local alone='petiole|petiole/hub/cluster/meta|petiole/sync/(export|frame|inflight)'
 	alone+='|petiole/internal/(base/(escape|subject/transform|varint)|nats/(access/(accounts|secret)|topic|wire)|config|fleet(/invite|/plan)?)'
 	alone+='|petiole/internal/(mqtt/packet|jetstream/(api|command|cron|mqttsession|stream))'
 	alone+='|petiole/storage/internal/(boltpages|crcspan|memtable)'
-	local exhaustive='^Test(CutAtEveryOperation|FlippedBits.*|LengthsBeforeCommit|LengthsOfFreelist|KeysReclaimed|EraseKilled|CrashBetweenSlices)$'
+	local exhaustive='CutAtEveryOperation|FlippedBits.*|LengthsBeforeCommit|LengthsOfFreelist|KeysReclaimed|EraseKilled|CrashBetweenSlices'
+	local idle='OwnErasuresLeaveNoHoles|DropsOutsideEveryExportAreNamed|IdleLinkStaysIdle|MachineWithoutPowerRaisesNothing'
+	idle+='|NewSubscriptionsThatHaveMissedNothing'
+	local repeating='HeadsChangeNoPeriods|GoneMeansNoFileHasIt|DeviceThatReturnsAfterItsCommands|JobsAcrossASwap|RawToKeepsItsBacklogThroughEdits'
 	# By default the race detector sleeps for a second at the end of each package's tests.
 	local -x GORACE=atexit_sleep_ms=0 CGO_ENABLED=1
-	local run=(go_test -race -timeout 120m -gcflags=all=-dwarf=false -short -skip "$exhaustive")
+	local run=(go_test -race -timeout 60m -gcflags=all=-dwarf=false -short -skip "^Test($exhaustive|$idle|$repeating)\$")
 	local packages simulated real rc=0
 	need gcc
 	packages=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@" | grep -vxE "$alone|")
 	# The timers of a synctest bubble share one context of the race detector, which crashes if two of them
 	# fire at once (golang/go#78156). So these tests get one processor. It still finds unordered accesses.
 	simulated=$(go list -test -f '{{.ImportPath}} {{join .Deps " "}} ' $packages |
-		sed -n 's|^\([^ ]*\)\.test .* testing/synctest .*|\1|p')
+		sed -n 's|^\([^ ]*\)\.test .* testing/synctest .*|\1|p' | sort -r) # the scenarios take longest
 	real=$(comm -23 <(sort <<<"$packages") <(sort <<<"$simulated"))
 	[[ -z $simulated ]] || "${run[@]}" -cpu 1 $simulated || rc=1
 	[[ -z $real ]] || "${run[@]}" $real || rc=1

@@ -56,7 +56,7 @@ func TestErase(t *testing.T) {
 		ts.Check(err)
 	}
 	params.Cmds["sell"], params.Cmds["stores"] = cmdSell, cmdStores
-	testscript.Run(t, params)
+	apptest.RunWith(t, params)
 }
 
 func cmdSell(ts *testscript.TestScript, _ bool, args []string) {

@@ -28,6 +28,9 @@ import (
 const stores = "../../testdata/stores"
 
 func TestStoresOfEachReleaseOpenWhole(t *testing.T) {
+	if testing.Short() {
+		t.Skip("looks at programs from outside, which are built without the race detector")
+	}
 	var programs rig.Programs
 	if err := programs.Missing(t.Context(), t.TempDir(), true); err != nil {
 		t.Fatal(err)

@@ -41,7 +41,16 @@ func RunMoreAtOnce() {
 //	                    fail each time, and its errors count as output
 func Run(t *testing.T, dir string) {
 	t.Helper()
-	testscript.Run(t, Params(dir))
+	RunWith(t, Params(dir))
+}
+
+// RunWith is like [Run], for a test that has changed the result of [Params].
+func RunWith(t *testing.T, params testscript.Params) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("scripts start whole programs, and wait for their timers")
+	}
+	testscript.Run(t, params)
 }
 
 // Params returns what [Run] uses, for a test that adds commands.
