@@ -13,7 +13,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// script has commands that the predecessor's command line sends under names of their own.
+// script has commands that change plans, pauses and periods.
 var script = []string{
 	"invite a --export pos.>=SALES --prefix {name} --keep 1w",
 	"invite b --export pos.>=SALES --down cmd.>",
