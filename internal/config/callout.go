@@ -55,6 +55,9 @@ func publicKey(to *string, valid func(string) bool) func(*decoder, value, string
 			d.wrong(v, accepts)
 			return
 		}
+		if algorithm := nkeys.Algorithm(s); algorithm.IsPostQuantum() {
+			d.fail(v, "a callout cannot use "+algorithm.String(), "", "make the issuer with Ed25519, and the xkey with X25519")
+		}
 		*to = s
 	}
 }

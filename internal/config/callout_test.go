@@ -18,6 +18,11 @@ func publicOf(t *testing.T, kind nkeys.PrefixByte) string {
 
 func TestCallout(t *testing.T) {
 	issuer, xkey, user := publicOf(t, nkeys.PrefixByteAccount), publicOf(t, nkeys.PrefixByteCurve), publicOf(t, nkeys.PrefixByteUser)
+	pair, err := nkeys.CreateAccount(nkeys.AlgMLDSA44)
+	if err != nil {
+		t.Fatal(err)
+	}
+	postQuantum, _ := pair.PublicKey()
 	const accounts = "accounts { AUTH { users: [ { user: asker, password: p } ] }, APP { users: [ { user: al, password: p } ] } }\n"
 	callout := func(rest string) string {
 		return accounts + "authorization { users: [ { user: till, password: t }, { nkey: " + user + " } ], auth_callout { " + rest + " } }"
@@ -37,6 +42,7 @@ func TestCallout(t *testing.T) {
 
 		{callout("auth_users: [ till ]"), nil, "issuer is missing", ""},
 		{callout("issuer: " + issuer), nil, "auth_users is missing", ""},
+		{callout("issuer: " + postQuantum + ", auth_users: [ till ]"), nil, "cannot use ML-DSA-44", ""},
 		{callout("issuer: " + user + ", auth_users: [ till ]"), nil, "accepted: the public account nkey", ""},
 		{callout("issuer: " + issuer + ", xkey: " + issuer + ", auth_users: [ till ]"), nil, "accepted: the service's public xkey", ""},
 		{callout("issuer: " + issuer + ", auth_users: [ gone ]"), nil, "none of these users exists", ""},

@@ -59,7 +59,7 @@ const (
 )
 
 // compatibleVersion is the newest nats-server version that an operator's JWT may require.
-var compatibleVersion = [3]int{2, 15, 2}
+var compatibleVersion = [3]int{2, 15, 4}
 
 // operator returns c.Operator, and creates it if necessary.
 func (c *Config) operator() *Operator {
@@ -82,6 +82,7 @@ func operatorKeys(c *Config) []key {
 		}},
 		{names: []string{"trusted_keys", "trusted"}, accepts: "the public key of an operator (O...), or a list of them", set: func(d *decoder, v value, accepts string) {
 			stringsKey(&c.operator().TrustedKeys, nkeys.IsValidPublicOperatorKey)(d, v, accepts)
+			d.refuseMLDSA(v, c.operator().TrustedKeys...)
 		}},
 		{names: []string{"resolver", "account_resolver", "accounts_resolver"}, accepts: `MEMORY, URL("http://..."), or a block { type: full or cache, dir }`, set: c.resolver},
 		{names: []string{"resolver_preload"}, accepts: "a block { ACCOUNT: JWT, ... }", set: c.preload},
@@ -120,15 +121,24 @@ func (d *decoder) operatorClaims(v value, accepts string) *jwt.OperatorClaims {
 		}
 		from, text = text, string(saved.Text(data))
 	}
+	var o *jwt.OperatorClaims
 	token, err := jwt.ParseDecoratedJWT([]byte(text))
 	if err == nil {
-		var o *jwt.OperatorClaims
-		if o, err = jwt.DecodeOperatorClaims(token); err == nil {
-			return o
-		}
+		o, err = jwt.DecodeOperatorClaims(token)
 	}
-	d.fail(v, fmt.Sprintf("%s is not the JWT of an operator: %v", from, err), accepts, "`nsc describe operator --raw` writes it")
-	return nil
+	if err != nil {
+		d.fail(v, fmt.Sprintf("%s is not the JWT of an operator: %v", from, err), accepts, "`nsc describe operator --raw` writes it")
+		return nil
+	}
+	d.refuseMLDSA(v, o.Subject)
+	return o
+}
+
+// refuseMLDSA fails if one of an operator's keys has that algorithm, which nsc chooses by default.
+func (d *decoder) refuseMLDSA(v value, keys ...string) {
+	if slices.ContainsFunc(keys, func(key string) bool { return nkeys.Algorithm(key).IsPostQuantum() }) {
+		d.fail(v, "the operator has an ML-DSA key, and JWTs must use Ed25519", "", "make one with `nsc add operator --alg ed25519`")
+	}
 }
 
 // clientTLS decodes the TLS settings for an outgoing connection.

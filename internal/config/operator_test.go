@@ -101,6 +101,24 @@ func TestOperator(t *testing.T) {
 	}
 }
 
+func TestOperatorWithMLDSAIsRefused(t *testing.T) {
+	pair, err := nkeys.CreateOperator(nkeys.AlgMLDSA44)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, _ := pair.PublicKey()
+	token, err := jwt.NewOperatorClaims(key).Encode(pair)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, value := range map[string]string{"operator": token, "trusted_keys": key} {
+		_, err := Load(write(t, "x.conf", name+": "+value+", resolver: MEMORY"), Hub)
+		if !strings.Contains(fmt.Sprint(err), "nsc add operator --alg ed25519") {
+			t.Errorf("%s: %.300v", name, err)
+		}
+	}
+}
+
 // In operator mode, an export or an edge login without an account causes a warning, because the
 // global account has no users.
 func TestLinkOfAnOperator(t *testing.T) {

@@ -56,11 +56,11 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// manage performs an operator's typical tasks with nsc against the server program. better is true
-// for a server that accepts a deleted account again when its unchanged JWT is pushed.
-func manage(t *testing.T, tool, program string, better bool) {
+// manage performs an operator's typical tasks with nsc against the server program. Unlike
+// nats-server, Petiole accepts a removed account again when its unchanged JWT is pushed.
+func manage(t *testing.T, tool, program string, isPetiole bool) {
 	s := newSite(t, tool, program)
-	s.nsc("add", "operator", "--generate-signing-key", "--sys", "--name", "OP")
+	s.nsc("add", "operator", "--alg", "ed25519", "--generate-signing-key", "--sys", "--name", "OP")
 	s.nsc("edit", "operator", "--require-signing-keys", "--account-jwt-server-url", s.url)
 	s.nsc("add", "account", "APP")
 	s.nsc("edit", "account", "APP", "--sk", "generate", "--js-disk-storage", "100M", "--js-streams", "5", "--js-consumer", "10")
@@ -72,6 +72,7 @@ func manage(t *testing.T, tool, program string, better bool) {
 		t.Fatal("al logs in before his account is pushed")
 	}
 	s.nsc("push", "-A")
+	s.nsc("pull", "-A", "--overwrite-newer")
 	al, bea := s.connect("al"), s.connect("bea")
 	js, err := al.JetStream()
 	if err != nil {
@@ -107,12 +108,20 @@ func manage(t *testing.T, tool, program string, better bool) {
 	if _, err := s.login("cid"); err == nil {
 		t.Error("cid logs in after his account was removed")
 	}
-	s.nsc("push", "-a", "APP") // push the same JWT again, unchanged
-	if _, err := s.login("cid"); (err == nil) != better {
+	if !isPetiole {
+		if out, err := runTool(t.Context(), tool, s.dir, "push", "-a", "APP"); err == nil {
+			t.Errorf("the unchanged JWT of a removed account is accepted: %s", out)
+		}
+		s.nsc("edit", "account", "APP", "--description", "back")
+	}
+	s.nsc("push", "-a", "APP")
+	if _, err := s.login("cid"); err != nil {
 		t.Errorf("cid after his account was pushed again: %v", err)
 	}
 	s.restart()
-	s.nsc("pull", "-A", "--overwrite-newer")
+	if isPetiole { // nats-server also sends its record of the removal, which nsc cannot read
+		s.nsc("pull", "-A", "--overwrite-newer")
+	}
 	cid = s.connect("cid")
 	if js, err = cid.JetStream(); err != nil {
 		t.Fatal(err)
