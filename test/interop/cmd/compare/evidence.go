@@ -338,26 +338,6 @@ func (d *difference) countsUndelivered() bool {
 	return d.lead("num_pending") <= float64(len(gained))
 }
 
-// deletedBeforeFirst reports whether the servers' lists of deleted sequences differ only in that
-// nats-server also lists sequences below first_seq.
-func (d *difference) deletedBeforeFirst() bool {
-	var edge, nats struct {
-		First   uint64 `json:"first_seq"`
-		Count   int    `json:"num_deleted"`
-		Deleted []uint64
-	}
-	if json.Unmarshal([]byte(d.edge), &edge) != nil || json.Unmarshal([]byte(d.nats), &nats) != nil {
-		return false
-	}
-	inside := slices.DeleteFunc(nats.Deleted, func(seq uint64) bool { return seq < nats.First })
-	return slices.Equal(edge.Deleted, inside) && edge.Count == len(inside)
-}
-
-// heeded reports whether the edge acted on a client's acknowledgement where nats-server did not.
-func (d *difference) heeded() bool {
-	return d.released() || d.lead("num_redelivered") > 0 || len(d.ofEdge.view["notices"]) > len(d.ofNats.view["notices"])
-}
-
 // redeliveriesPermuted reports whether the servers' deliveries differ only in the order of
 // redelivered messages.
 func (d *difference) redeliveriesPermuted() bool {

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // meantDifference is a rule that recognizes an intended difference between the edge and
@@ -137,23 +138,11 @@ var meantOfStreams = []meantDifference{
 		},
 	},
 	{
-		name: "purged-for-good", part: ofStream, behind: re(`^purge .*"seq"`),
-		also: func(d *difference) bool {
-			was := d.was.stream
-			return (was.config.Retention == "interest" || d.after.verb == "restart") &&
-				d.ofNats.stream.exceeds(d.ofEdge.stream, func(m stored) bool { return m.seq <= was.last && !was.has(m) })
-		},
-	},
-	{
 		name: "purged-for-good", step: re(`^purge .*"keep"`), part: ofStream, behind: aRemoval, rare: true,
 		also: func(d *difference) bool {
 			return uint64(len(d.ofEdge.stream.messages)) >= numeric(d.after.args, "keep") &&
 				d.ofNats.stream.exceeds(d.ofEdge.stream, func(m stored) bool { return m.seq < d.was.stream.last })
 		},
-	},
-	{
-		name: "deleted-before-first", part: re(`^state of S`), behind: re(`^purge .*"seq"`),
-		only: []string{"deleted", "num_deleted"}, also: (*difference).deletedBeforeFirst,
 	},
 	{
 		name: "up-to-the-future", step: re(`^direct .*"multi_last"`), nats: re(`Status: 404`),
@@ -198,6 +187,7 @@ var meantOfStreams = []meantDifference{
 		name: "mirror-skips-removed", rare: true, step: aRestart, part: re(`^state of ` + copyName + `$`),
 		only: []string{"last_seq"}, also: (*difference).mirrorSkippedRemoved,
 	},
+	{name: "before-the-start", step: aRestart, part: re(`^messages of S$`), also: (*difference).keepsBeforeStart},
 	{name: "before-the-start", behind: aRestart, part: re(`^messages of S$`), also: (*difference).keepsBeforeStart},
 }
 
@@ -210,11 +200,6 @@ var meantOfConsumers = []meantDifference{
 	},
 	{name: "generated-name", step: re(`^request .*CONSUMER`), edge: re(`"name":"` + generated + `"`), only: []string{"name"}},
 	{
-		name: "becomes-durable", step: re(`^request .*"durable_name".*CONSUMER`), nats: re(`"inactive_threshold":5000000000\b`),
-		only: []string{"inactive_threshold"},
-		also: func(d *difference) bool { return !strings.Contains(d.edge, `"inactive_threshold"`) },
-	},
-	{
 		name: "stays-durable", step: re(`^request .*CONSUMER`), edge: re(`"durable_name"`), nats: re(`^({|$)`),
 		also: func(d *difference) bool {
 			name, _ := fields(d.edge)["durable_name"].(string)
@@ -222,10 +207,6 @@ var meantOfConsumers = []meantDifference{
 		},
 	},
 	{name: "too-large-waits", part: consumerPart, life: lastPerSubject, also: (*difference).tooLarge},
-	{
-		name: "ack-all-and-removal", step: re(`^(delete|purge|edit|publish)`), part: consumerPart, life: re(`"ack_policy":"all"`),
-		also: func(d *difference) bool { return d.removed() && d.lead("num_ack_pending") > d.lead("delivered") },
-	},
 	{
 		name: "filter-removed", part: re(`^(consumer|what came to|answer)`),
 		also: func(d *difference) bool {
@@ -265,20 +246,6 @@ var meantOfConsumers = []meantDifference{
 		only: []string{"num_pending"}, also: (*difference).countsSurvivors,
 	},
 	{
-		name: "answers-count", part: re(`^(consumer|what came to|notices)`), behind: re(`^purge .*"filter"`),
-		life: re(`\nack `), also: (*difference).heeded,
-	},
-	{ // Any purge makes nats-server forget the redeliveries that are due.
-		name: "answers-count", part: consumerPart, life: re(`"-NAK`),
-		also: func(d *difference) bool {
-			return re(`(?s)"-NAK.*\npurge`).MatchString(printCase(d.before)) && d.lead("num_redelivered") > 0
-		},
-	},
-	{
-		name: "answers-count", step: re(`^ack `), part: re(`^(consumer|what came to|notices)`),
-		life: re(`(?s)"ack_policy":"all".*"-NAK.*\nack `), also: (*difference).heeded,
-	},
-	{
 		name: "order-of-naks", part: re(`^what came to pull`), life: re(`(?s)"priority_policy".*"-NAK".*"-NAK"`),
 		also: (*difference).redeliveriesPermuted, rare: true,
 	},
@@ -289,16 +256,12 @@ var meantOfConsumers = []meantDifference{
 			return numeric(d.after.args, "seq") == 0 && lower
 		},
 	},
-	{name: "reset-missing", step: re(`^reset `), edge: re(`error 10014`), nats: re(`timeout`)},
 	{
-		name: "end-of-pause", step: re(`^pause `), part: consumerPart,
-		also: func(d *difference) bool {
-			const paused = `"paused":true`
-			state := "consumer " + d.consumer()
-			return strings.Contains(d.was.view[state], paused) && !strings.Contains(d.ofEdge.view[state]+d.ofNats.view[state], paused) &&
-				(d.lead("delivered") > 0 || d.lead("num_waiting") < 0)
-		},
+		name: "flow-heartbeat", step: re(`^consumer .*"ack_policy":"flow_control".*"idle_heartbeat"`), part: re(`^(answer|configuration of)`),
+		edge: re(`"idle_heartbeat":1000000000\b`), nats: re(`"idle_heartbeat"|heart ?beat`),
+		also: func(d *difference) bool { return numeric(d.after.args, "idle_heartbeat") != uint64(time.Second) },
 	},
+	{name: "reset-missing", step: re(`^reset `), edge: re(`error 10014`), nats: re(`timeout`)},
 	{
 		name: "start-by-time", step: re(`^consumer .*"by_start_time"`), part: consumerPart, life: re(`"by_start_time"`),
 		also: func(d *difference) bool {
