@@ -68,6 +68,8 @@ func (l *Lane) Write(p []byte) (int, error) {
 
 // write sends p without asking the gate.
 func (l *Lane) write(p []byte) (written int, err error) {
+	l.c.writers.Add(1)
+	defer l.c.writers.Add(-1)
 	for began := time.Now(); written < len(p); {
 		n, err := l.SendLane.Write(p[written : written+l.await(len(p)-written)])
 		written += n

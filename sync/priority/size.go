@@ -39,6 +39,7 @@ type size struct {
 	bytes  int
 	rtt    time.Duration // of the latest sample
 	minRTT time.Duration // of all samples
+	repair time.Duration // see [transport.Stats.Repair]
 
 	arrived time.Time     // when the latest sample did
 	read    time.Duration // its time at the peer
@@ -87,6 +88,9 @@ func (r *round) standingQueue() time.Duration {
 
 func newSize(now time.Time) size { return size{bytes: firstWindow, epoch: now} }
 
+// target returns how long bytes may wait on their way: in the line's queue, or at the peer behind a lost packet.
+func (s *size) target() time.Duration { return max(targetQueue, s.repair) }
+
 // piece returns how many bytes a writer passes at a time.
 func (s *size) piece() int { return min(max(s.bytes/4/step*step, step), maxPiece) }
 
@@ -126,10 +130,10 @@ func (s *size) observe(now time.Time, m sample) {
 	}
 	queue := min(s.queueDelay(now, m.read-m.sent.Sub(s.epoch)), s.rtt)
 	s.updateEmpty(now, s.rtt-queue)
-	steady := s.fit(m.flight, targetQueue)
+	steady := s.fit(m.flight, s.target())
 	fit := steady
 	if s.misses < startMisses {
-		fit = s.fit(m.flight, max(targetQueue, s.empty)) // the window doubles with each round trip
+		fit = s.fit(m.flight, max(s.target(), s.empty)) // the window doubles with each round trip
 	}
 	s.bytes = max(s.bytes, fit)
 
@@ -204,14 +208,14 @@ func (s *size) endRound() {
 	queue := r.standingQueue()
 	if s.misses < startMisses {
 		s.misses++
-		if queue < targetQueue/2 {
+		if queue < s.target()/2 {
 			s.misses = 0
 		}
 	}
 	if s.misses == startMisses { // the fast growth's queue must not last for another round
 		r.fit = r.steady
 	}
-	if queue > targetQueue {
+	if queue > s.target() {
 		s.bytes = max(r.fit, s.bytes/2, minWindow)
 	}
 	s.atMin++

@@ -19,6 +19,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/sync/frame"
@@ -30,6 +31,7 @@ import (
 type Conn struct {
 	transport.Conn
 	reporter reporter
+	writers  atomic.Int32 // the writes to lanes that have passed the gate, and not returned
 
 	mu        sync.Mutex
 	scheduler scheduler
@@ -128,6 +130,9 @@ func (c *Conn) Throttled() bool {
 	return len(c.scheduler.waiting) > 0 && c.scheduler.bucket.wait() > 0
 }
 
+// Backlogged reports whether a writer waits for the line, and not for the rate or the budget.
+func (c *Conn) Backlogged() bool { return c.writers.Load() > 0 && !c.Throttled() }
+
 // Stalled reports whether the peer has left bytes of a lane unread for seconds. Either its reader waits,
 // or the bytes do not arrive.
 func (c *Conn) Stalled() bool {
@@ -214,6 +219,7 @@ func (c *Conn) OnSeen(content []byte) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.scheduler.size.repair = c.Stats().Repair
 	c.scheduler.seen(time.Now(), &report)
 	c.dispatch()
 	return nil

@@ -169,6 +169,9 @@ type Stats struct {
 	Arrivals                 uint64        // rises whenever anything arrives, also a transport acknowledgement; a hub's control frames may get none
 	BytesReceived, BytesSent uint64        // on the wire
 	HeadersSent              uint64        // estimate of the bytes that lower layers have added to BytesSent
+	// Repair is how long bytes may wait at the peer for a lost packet. It is 0 unless the transport has lately
+	// lost packets, and keeps the line's queue short by itself.
+	Repair time.Duration
 }
 
 // WireSent returns the bytes that this end has sent, including IP headers.

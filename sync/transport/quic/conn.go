@@ -12,7 +12,7 @@ import (
 	"petiole/sync/transport"
 )
 
-// conn implements [transport.Conn] and [transport.Prober].
+// conn implements [transport.Conn], [transport.Prober] and [transport.PathReporter].
 type conn struct {
 	*quicgo.Conn
 	probes
@@ -61,6 +61,14 @@ func (c *conn) Stats() transport.Stats {
 	return transport.Stats{
 		RTT: s.SmoothedRTT, RTTDeviation: s.MeanDeviation, MinRTT: s.MinRTT, Arrivals: s.PacketsReceived,
 		BytesReceived: s.BytesReceived, BytesSent: s.BytesSent, HeadersSent: s.PacketsSent * header,
+	}
+}
+
+func (c *conn) Path() transport.Path {
+	s := c.ConnectionStats()
+	return transport.Path{
+		Sent: uint32(s.PacketsSent), Lost: uint32(s.PacketsLost), Delivered: int64(s.BytesSent - s.BytesLost),
+		Window: int(s.CongestionWindow), RTT: s.SmoothedRTT, MinRTT: s.MinRTT,
 	}
 }
 

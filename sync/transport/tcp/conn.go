@@ -22,10 +22,11 @@ const (
 	linger = time.Second
 )
 
-// conn implements [transport.Conn]. One goroutine reads the socket (receive.go), and never waits for a
+// conn implements [transport.Conn] and [transport.PathReporter]. One goroutine reads the socket (receive.go), and never waits for a
 // lane's reader. Another runs only while there is something to write (send.go).
 type conn struct {
 	wire            wire
+	congestion      congestion
 	tls             *tls.Conn
 	dialed          bool // this end is the edge
 	idle, keepAlive time.Duration
@@ -59,6 +60,7 @@ func newConn(sock net.Conn, o *transport.Options) *conn {
 	c := &conn{wire: wire{Conn: sock, born: time.Now()}, idle: o.Idle, keepAlive: o.KeepAlive, spare: sharedWindow}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.changed.L = &c.mu
+	c.congestion.start(sock)
 	return c
 }
 
@@ -150,6 +152,7 @@ func (c *conn) Secret() ([]byte, error)  { return transport.Secret(c.tls.Connect
 func (c *conn) RemoteAddr() net.Addr     { return c.wire.RemoteAddr() }
 func (c *conn) Context() context.Context { return c.ctx }
 func (c *conn) Err() error               { return context.Cause(c.ctx) }
+func (c *conn) Path() transport.Path     { return c.congestion.path() }
 
 // Stats counts the bytes of TLS, without the headers of TCP and IP.
 func (c *conn) Stats() transport.Stats {
@@ -158,7 +161,7 @@ func (c *conn) Stats() transport.Stats {
 	return transport.Stats{
 		RTT: c.rtt, RTTDeviation: c.deviation,
 		Arrivals: c.wire.arrivals.Load(), BytesReceived: c.wire.received.Load(), BytesSent: c.wire.sent.Load(),
-		HeadersSent: c.wire.overhead(),
+		HeadersSent: c.wire.overhead(), Repair: time.Duration(c.congestion.repair.Load()),
 	}
 }
 

@@ -94,7 +94,6 @@ func (l *listener) serve() {
 // greet runs the handshake and passes the connection to Accept. It reports only an edge's alert, because
 // an open port gets noise all day, and edges abandon sockets when QUIC answers.
 func (l *listener) greet(ctx context.Context, sock net.Conn) {
-	limitUnsent(sock)
 	c := newConn(sock, &l.opts)
 	c.tls = tls.Server(&c.wire, l.opts.TLS)
 	if err := c.handshake(ctx, l.opts.Handshake); err != nil {

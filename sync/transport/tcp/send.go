@@ -89,7 +89,11 @@ func (c *conn) kick() {
 func (c *conn) send() {
 	buf := records.Get().(*[maxRecord]byte)
 	defer records.Put(buf)
-	for out := c.fill(buf[:0]); len(out) > 0; out = c.fill(buf[:0]) {
+	for {
+		out := c.fill(buf[:0], c.congestion.awaitRoom())
+		if len(out) == 0 {
+			return
+		}
 		if _, err := c.tls.Write(out); err != nil {
 			// Let the reading goroutine end the connection: the peer's reason may still be unread.
 			c.wire.SetReadDeadline(time.Now().Add(linger))
@@ -98,17 +102,17 @@ func (c *conn) send() {
 	}
 }
 
-// fill appends the next segments to out, the most urgent first. If there are none, the writing
-// goroutine must end.
-func (c *conn) fill(out []byte) []byte {
+// fill appends the next segments to out, the most urgent first, up to size bytes. If there are none,
+// the writing goroutine must end.
+func (c *conn) fill(out []byte, size int) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mostUrgent() != nil && c.measureDue() {
 		c.ping()
 	}
 	out, c.signals = append(out, c.signals...), nil
-	for s := c.mostUrgent(); s != nil && len(out)+maxHeader < maxRecord; s = c.mostUrgent() {
-		n := min(len(s.unsent), s.credit, maxRecord-maxHeader-len(out))
+	for s := c.mostUrgent(); s != nil && len(out)+maxHeader < size; s = c.mostUrgent() {
+		n := min(len(s.unsent), s.credit, size-maxHeader-len(out))
 		out = append(header{kindData, s.id, uint64(n)}.append(out), s.unsent[:n]...)
 		s.unsent, s.credit, c.ready = s.unsent[n:], s.credit-n, without(c.ready, s)
 		if s.id != 0 {

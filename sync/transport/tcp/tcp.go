@@ -55,7 +55,6 @@ func (c *Transport) Open(ctx context.Context, addr string) (sock net.Conn, err e
 	if err != nil {
 		return nil, err
 	}
-	limitUnsent(sock)
 	if c.Count != nil {
 		sock = newMetered(sock, c.Count, size)
 	}
