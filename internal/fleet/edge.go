@@ -36,7 +36,7 @@ type Edge struct {
 	// Unheard is how long the hub had heard nothing when it gave the link up at Seen.
 	Unheard time.Duration `json:"unheard_ns,omitempty"`
 	RTT     time.Duration `json:"rtt_ns"`
-	// Transport is "quic" or "tcp". TransportReason says how and why the link uses TCP.
+	// Transport is "quic" or "tcp". TransportReason says how and why the link uses TCP, and whether lost packets slow it down.
 	Transport       string `json:"carrier,omitempty"`
 	TransportReason string `json:"carrier_reason,omitempty"`
 	// Obstacle says why work waits on the edge's current path, while it finds no better one. At an edge

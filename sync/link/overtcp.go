@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -267,7 +268,7 @@ func (t *target) tcpProblems() string {
 	return display.Readable(strings.Join(all, ". "))
 }
 
-// topicTransport is the notice by which an edge tells the hub why it uses TCP.
+// topicTransport is the notice by which an edge tells the hub why it uses TCP, or what slows its transport down.
 const topicTransport = "carrier"
 
 // topicStalls is the notice by which an edge tells the hub that it has the obstacle stallingTCP.
@@ -279,15 +280,28 @@ const stallingTCP = "TCP connections stall soon after their handshake, as on a p
 // maxTransportReason bounds the notice of topicTransport, in bytes.
 const maxTransportReason = 400
 
-// transportReason says why and how the connection uses TCP, or returns "" for QUIC.
-func (s *uplink) transportReason() string {
-	switch {
-	case s.d.route == nil:
-		return ""
-	case s.e.tcp.Small.Load():
-		return s.whyTCP() + "; with small packets, because large ones have stalled: check the path's MTU"
+// transportReason says why and how the connection uses TCP. If cause is not empty, it adds that lost packets
+// slow the link down, and why that lasts. It returns "" for QUIC without a cause.
+func (s *uplink) transportReason(cause string) string {
+	const slowed = "; lost packets slow the backlog down: "
+	if s.d.route == nil {
+		if cause == "" {
+			return ""
+		}
+		return "QUIC" + slowed + cause
 	}
-	return s.whyTCP()
+	reason := s.whyTCP()
+	if s.e.tcp.Small.Load() {
+		reason += "; with small packets, because large ones have stalled: check the path's MTU"
+	}
+	// A system that hides its losses from the program has no BBR either, so QUIC's limit still holds.
+	if l := s.d.lossy; cause == "" && l != nil && l.end == "edge" && runtime.GOOS != "linux" {
+		cause = l.cause()
+	}
+	if cause != "" {
+		reason += slowed + cause
+	}
+	return reason
 }
 
 func (s *uplink) whyTCP() string {
@@ -297,15 +311,17 @@ func (s *uplink) whyTCP() string {
 		return fmt.Sprintf("%s, as link { carrier } says", r)
 	case s.d.narrow:
 		return fmt.Sprintf("%s, because the path drops QUIC's large packets", r)
+	case s.d.lossy != nil:
+		return fmt.Sprintf("%s until the backlog has crossed, because lost packets slow QUIC down", r)
 	case s.e.avoidsQUIC() > 0:
 		return fmt.Sprintf("%s, because QUIC connections fall silent after their handshake", r)
 	}
 	return fmt.Sprintf("%s, because QUIC to UDP port %s got no answer", r, s.d.t.port())
 }
 
-// transportReason returns what the edge has said about its use of TCP.
+// transportReason returns what the edge has said about its transport.
 func (c *edgeConn) transportReason() string {
-	if why := c.whyTCP.Load(); why != nil {
+	if why := c.reason.Load(); why != nil {
 		return *why
 	}
 	return ""

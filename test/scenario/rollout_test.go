@@ -264,6 +264,26 @@ func TestRolloutDownload(t *testing.T) {
 	}
 }
 
+// The hub finds that lost packets hold up a download. That goes on over TCP, after the bytes that have crossed.
+func TestRolloutDownloadOnALossyLine(t *testing.T) {
+	const size, perSecond = 8_000_000, 250_000
+	runChain(t, size, "hub", func(c *chain) {
+		c.Net.SetDelay(60 * time.Millisecond)
+		e := c.open("store-1", func(e *standIn) { e.transport = "" })
+		c.Net.SetLine("hub", e.name, simnet.Line{Rate: perSecond, Queue: 500 * time.Millisecond, Loss: 0.03})
+		began := time.Now()
+		c.upgrade(e.name)
+		e.awaitFetched(size * 9 / 10)
+		if st := e.link.Load().Status(); st.Connects != 2 || !strings.Contains(st.TransportReason, "lost packets slow QUIC down") {
+			c.T.Errorf("the status is %+v", st)
+		}
+		took, down := time.Since(began), c.Net.WireBytes("hub", e.name)
+		if c.await("done; 1 done"); took > size/perSecond*time.Second*3/2 || down > size*11/10 {
+			c.T.Errorf("the download has taken %v and %d bytes", took, down)
+		}
+	})
+}
+
 func TestRolloutKeepsTheBudget(t *testing.T) {
 	const size, perSecond = 300_000, 10_000
 	runChain(t, size, "hub", func(c *chain) {

@@ -447,7 +447,7 @@ func copyText(c *admin.Copy) string {
 	return text
 }
 
-// TransportText names the transport of a link. For TCP, reason says how and why.
+// TransportText names the transport of a link. A reason begins with that name, and says more.
 func TransportText(name, reason string) string { return cmp.Or(reason, strings.ToUpper(name)) }
 
 // ShortLabel returns an export's label for a column. Of a long list of subjects it keeps the first.
