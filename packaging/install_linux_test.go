@@ -107,14 +107,15 @@ func replaceFile(t *testing.T, path, text string, mode os.FileMode) {
 	}
 }
 
-// asked is the file that lists the calls of systemctl.
+// asked is the file that lists the calls of systemctl and modprobe.
 const asked = "/run/asked"
 
-// mockSystemd installs a systemctl that only records its calls. It is for use after enter.
+// mockSystemd installs a systemctl and a modprobe that only record their calls. It is for use after enter.
 // test/machines/systemd tests the units and the packages' scripts under real systemd.
 func mockSystemd(t *testing.T) {
 	t.Helper()
 	replaceFile(t, "/usr/bin/systemctl", "#!/bin/sh\necho \"$*\" >>"+asked+"\ncase \"$*\" in *is-enabled*) echo enabled ;; *is-active*) exit 3 ;; esac\n", 0o755)
+	replaceFile(t, "/usr/sbin/modprobe", "#!/bin/sh\necho \"modprobe $*\" >>"+asked+"\nexit 1\n", 0o755) // as with a kernel that lacks the module
 	replaceFile(t, "/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 0\n", 0o755)
 	if err := os.MkdirAll("/run/systemd/system", 0o755); err != nil {
 		t.Fatal(err)

@@ -99,6 +99,7 @@ func (r *release) describe(t target, p *program, kind string) (*nfpm.Info, error
 		Contents: slices.Concat(installed(r.manual, doc+"/", file), installed(scripts, "", file), samples, files.Contents{
 			file(p.path, "/usr/bin/"+p.name, 0o755),
 			file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
+			file(filepath.Join(r.source, "packaging", "linux", "modules.conf"), "/usr/lib/modules-load.d/"+p.name+".conf", 0o644),
 			file(p.copyright, doc+"/copyright", 0o644),
 			file(p.sbom, doc+"/"+p.name+".cdx.json", 0o644),
 			// Only root and the service's group may read the configuration, because it may

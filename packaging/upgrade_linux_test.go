@@ -48,6 +48,7 @@ func TestUpgrades(t *testing.T) {
 	mockSystemd(t)
 	s := &shop{T: t}
 	s.sh("dpkg --force-unsafe-io -i /packages/*_amd64.deb && mkdir -m 700 /backups", "")
+	s.sh("grep -c '^modprobe tcp_bbr$' "+asked+" && cat /usr/lib/modules-load.d/petiole-*.conf | grep -c '^tcp_bbr$'", `^2\n2\b`)
 	s.must(run(t.Context(), []string{"-new-key", "/release.key"}))
 	key := s.sign(firstRelease, time.Second)
 	s.sign(secondRelease, time.Hour)
