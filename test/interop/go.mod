@@ -11,6 +11,7 @@ require (
 	github.com/nats-io/jwt/v2 v2.10.0
 	github.com/nats-io/nats.go v1.56.0
 	github.com/nats-io/nkeys v1.0.0
+	golang.org/x/sync v0.25.0
 	golang.org/x/sys v0.51.0
 	petiole v0.0.0
 )
@@ -35,7 +36,6 @@ require (
 	go.uber.org/mock v0.6.0 // indirect
 	golang.org/x/crypto v0.62.0 // indirect
 	golang.org/x/net v0.65.0 // indirect
-	golang.org/x/sync v0.25.0 // indirect
 	golang.org/x/text v0.45.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect

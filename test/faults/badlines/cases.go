@@ -63,8 +63,7 @@ func (o *options) switchCarriers(ctx context.Context) error {
 	states = states[:o.size(len(states), 3)]
 	step := o.size(200_000, 9000) / len(states)
 	return o.withSite("switch", rig.Shape{Rate: 20_000_000, RTT: 20 * time.Millisecond, Queue: 200 * time.Millisecond}, func(s *site) error {
-		s.line.DropUDP.Store(true)
-		s.line.DropTCP.Store(true)
+		s.line.Cut(true)
 		if err := errors.Join(s.startEdge(ctx, ""), s.publish(ctx, step)); err != nil {
 			return err
 		}
@@ -134,15 +133,13 @@ func (o *options) comeBack(ctx context.Context) error {
 			if err := errors.Join(s.publish(ctx, 1), s.await(ctx, 1)); err != nil {
 				return err
 			}
-			s.line.DropUDP.Store(true)
-			s.line.DropTCP.Store(true)
+			s.line.Cut(true)
 			// The outages differ a little, so that they end at different phases of the edge's timers.
 			outage := time.Duration(o.size(45, 8))*time.Second + time.Duration(i)*130*time.Millisecond
 			if err := errors.Join(s.publish(ctx, 100), rig.Pause(ctx, outage)); err != nil {
 				return err
 			}
-			s.line.DropUDP.Store(false)
-			s.line.DropTCP.Store(false)
+			s.line.Cut(false)
 			back := time.Now()
 			err := s.await(ctx, 2)
 			times[i] = time.Since(back)

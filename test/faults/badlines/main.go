@@ -11,6 +11,8 @@
 //	rate    the bytes on the wire under `link { rate }`
 //	monthly the bytes on the wire under `link { monthly }`, with ten crashes of the edge
 //	mtu     the change to TCP when the path begins to drop large UDP packets
+//	loss    a backlog beside random loss and throttled UDP, up and down, also without BBR
+//	neighbour  what a backlog leaves to another transfer behind a short queue, CoDel and a policer
 //	idle    the cost of an idle link on a clean line
 //	nat     the cost of an idle link behind a NAT that forgets after 20 s
 //	outage  the cost of a long outage
@@ -47,7 +49,7 @@ func run(ctx context.Context, args []string) error {
 	var o options
 	c := rig.NewCommand("lines")
 	c.Timeout = 25 * time.Minute // the case outage takes 17
-	c.Choice(&o.cases, "cases", []string{"drain", "switch", "proxy", "return", "rate", "monthly", "mtu", "idle", "nat", "outage"}, "which cases to run")
+	c.Choice(&o.cases, "cases", []string{"drain", "switch", "proxy", "return", "rate", "monthly", "mtu", "loss", "neighbour", "idle", "nat", "outage"}, "which cases to run")
 	c.BoolVar(&o.short, "short", false, "short form: fewer messages, requests and outages")
 	if err := c.Parse(args); err != nil {
 		return err
@@ -63,7 +65,7 @@ func run(ctx context.Context, args []string) error {
 		o.dir, o.programs = dir, p
 		cases := map[string]func(context.Context) error{
 			"drain": o.drain, "switch": o.switchCarriers, "proxy": o.proxy, "return": o.comeBack, "rate": o.rate, "monthly": o.monthly,
-			"mtu": o.mtu, "idle": o.idle, "nat": o.nat, "outage": o.outage,
+			"mtu": o.mtu, "loss": o.loss, "neighbour": o.neighbour, "idle": o.idle, "nat": o.nat, "outage": o.outage,
 		}
 		// The cases mostly wait for their lines, so they run side by side.
 		return each(o.cases, func(name string) error {

@@ -95,8 +95,7 @@ func (o *options) outage(ctx context.Context) error {
 				return err
 			}
 			if hub == "silent" {
-				s.line.DropUDP.Store(true)
-				s.line.DropTCP.Store(true)
+				s.line.Cut(true)
 			} else if err := s.Hub.Stop(rig.StopTimeout); err != nil {
 				return err
 			}

@@ -32,12 +32,14 @@ type site struct {
 	line      *rig.Line
 	edge, hub *nats.Conn
 	more      string // further keys of the edge's file
+	size      int    // of the backlog's messages
+	down      bool   // the backlog is in the hub's stream that the edge imports
 	published uint64
 }
 
 // withSite starts a hub, and calls fn. The edge is not started yet.
 func (o *options) withSite(name string, shape rig.Shape, fn func(*site) error) (err error) {
-	s := &site{Site: &rig.Site{
+	s := &site{size: messageSize, Site: &rig.Site{
 		Dir: filepath.Join(o.dir, name), Programs: o.programs, Exports: []rig.Export{{Stream: stream, To: stream}},
 		Permissions: `publish: ["ask", "alarm"], subscribe: "ask"`, Read: []string{imported}, Uplink: rig.LineHub + ":" + linkPort,
 	}}
@@ -134,19 +136,28 @@ func proxyKey(password string) string {
 
 const messageSize = 128
 
-// publish stores n messages at the edge. Each holds its number and bytes that do not compress.
+// ends returns the clients at the backlog's origin and at its destination, and the stream's name.
+func (s *site) ends() (from, to *nats.Conn, name string) {
+	if s.down {
+		return s.hub, s.edge, imported
+	}
+	return s.edge, s.hub, stream
+}
+
+// publish adds n messages to the backlog. Each holds its number and bytes that do not compress.
 func (s *site) publish(ctx context.Context, n int) error {
-	js, err := jetstream.New(s.edge)
+	from, _, name := s.ends()
+	js, err := jetstream.New(from, jetstream.WithPublishAsyncMaxPending(min(4<<20/s.size, 4000)))
 	if err != nil {
 		return err
 	}
 	random := rand.NewChaCha8([32]byte{byte(s.published), byte(s.published >> 8), byte(s.published >> 16)})
 	for range n {
 		s.published++
-		data := make([]byte, messageSize)
+		data := make([]byte, s.size)
 		_, _ = random.Read(data) // never fails
 		binary.BigEndian.PutUint64(data, s.published)
-		if _, err := js.PublishAsync("rows", data, jetstream.WithStallWait(rig.Patience)); err != nil {
+		if _, err := js.PublishAsync(strings.ToLower(name), data, jetstream.WithStallWait(rig.Patience)); err != nil {
 			return err
 		}
 	}
@@ -158,18 +169,19 @@ func (s *site) publish(ctx context.Context, n int) error {
 	}
 }
 
-// arrived returns how many messages the hub has.
+// arrived returns how many messages have crossed.
 func (s *site) arrived(ctx context.Context) (uint64, error) {
-	n, _, err := rig.StreamLast(ctx, s.hub, stream)
+	_, to, name := s.ends()
+	n, _, err := rig.StreamLast(ctx, to, name)
 	return n, err
 }
 
-// await waits until the hub has at least want messages.
+// await waits until at least want messages have crossed.
 func (s *site) await(ctx context.Context, want uint64) error {
 	return rig.Retry(ctx, func(ctx context.Context) error {
 		n, err := s.arrived(ctx)
 		if err == nil && n < want {
-			err = fmt.Errorf("the hub has %d of %d messages", n, want)
+			err = fmt.Errorf("%d of %d messages have crossed", n, want)
 		}
 		return err
 	})
@@ -177,27 +189,33 @@ func (s *site) await(ctx context.Context, want uint64) error {
 
 // awaitStatus waits until `edge status` shows one of the texts.
 func (s *site) awaitStatus(ctx context.Context, texts ...string) error {
+	return awaitOutput(ctx, func(ctx context.Context) (string, error) { return s.EdgeCommand(ctx, "status") }, texts...)
+}
+
+// awaitOutput repeats a command until it prints one of the texts.
+func awaitOutput(ctx context.Context, command func(context.Context) (string, error), texts ...string) error {
 	return rig.Retry(ctx, func(ctx context.Context) error {
-		out, err := s.EdgeCommand(ctx, "status") // fails while the edge is not well, but still prints
+		out, err := command(ctx) // `status` fails while the program is not well, but still prints
 		for _, text := range texts {
 			if strings.Contains(out, text) {
 				return nil
 			}
 		}
-		return errors.Join(fmt.Errorf("status lacks %q:\n%s", texts, out), err, rig.Pause(ctx, 200*time.Millisecond))
+		return errors.Join(fmt.Errorf("the output lacks %q:\n%s", texts, out), err, rig.Pause(ctx, 200*time.Millisecond))
 	})
 }
 
-// verify checks that the hub has each published message once, in order.
+// verify checks that each published message has crossed once, in order.
 func (s *site) verify(ctx context.Context) error {
 	if err := s.await(ctx, s.published); err != nil {
 		return err
 	}
-	js, err := jetstream.New(s.hub)
+	_, to, name := s.ends()
+	js, err := jetstream.New(to)
 	if err != nil {
 		return err
 	}
-	reader, err := js.OrderedConsumer(ctx, stream, jetstream.OrderedConsumerConfig{})
+	reader, err := js.OrderedConsumer(ctx, name, jetstream.OrderedConsumerConfig{})
 	if err != nil {
 		return err
 	}
@@ -212,12 +230,12 @@ func (s *site) verify(ctx context.Context) error {
 			return err
 		}
 		if got := binary.BigEndian.Uint64(m.Data()); got != want {
-			return fmt.Errorf("the hub's message %d has the number %d", want, got)
+			return fmt.Errorf("the copy's message %d has the number %d", want, got)
 		}
 	}
 	n, err := s.arrived(ctx)
 	if err == nil && n != s.published {
-		err = fmt.Errorf("the hub has %d messages, want %d", n, s.published)
+		err = fmt.Errorf("the copy has %d messages, want %d", n, s.published)
 	}
 	return err
 }

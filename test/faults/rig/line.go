@@ -3,6 +3,7 @@
 package rig
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -21,16 +22,10 @@ const (
 	LineEdge = "192.0.2.2"
 )
 
-const lineDevice = "line0"
-
-// Shape describes a line. With the zero Shape the kernel joins the ends directly, which is as fast
-// as loopback.
-type Shape struct {
-	Rate int           // bits per second in each direction, counted on IP packets
-	RTT  time.Duration // round-trip time of an empty line
-	// Queue is the longest wait for the line. A packet that would wait longer is dropped.
-	Queue time.Duration
-}
+const (
+	lineDevice = "line0"
+	protocol   = 9 // the offset of that field in an IPv4 header
+)
 
 // Line joins the hub's network namespace to the edge's. Some kernels lack netem, so a shaped line
 // passes each packet through this process, between two TUN devices.
@@ -40,6 +35,8 @@ type Line struct {
 	DropUDP, DropTCP atomic.Bool
 	// MaxUDP makes it discard larger UDP packets, in bytes with headers. 0 means no limit.
 	MaxUDP atomic.Int32
+	// UDPRate makes it discard the UDP packets beyond so many bits per second, in each direction. 0 means no limit.
+	UDPRate atomic.Int64
 
 	nat nat
 
@@ -116,23 +113,23 @@ func (l *Line) carry(s Shape, from, to *os.File) {
 	underWay := make(chan packet, 1<<16)
 	l.wg.Go(func() {
 		defer close(underWay)
-		var free time.Time // when the line has sent all earlier packets
+		line, firewall := bottleneck{Shape: s}, bottleneck{Queue: 200 * ms}
 		for buf := make([]byte, 1<<16); ; {
 			n, err := from.Read(buf)
 			if err != nil {
 				return
 			}
-			now := time.Now()
-			if l.drops(buf[:n]) || !l.nat.translate(buf[:n], from == l.devices[1]) || free.Sub(now) > s.Queue {
+			if l.drops(buf[:n]) || !l.nat.translate(buf[:n], from == l.devices[1]) {
 				continue
 			}
-			if free.Before(now) {
-				free = now
+			if firewall.Rate = int(l.UDPRate.Load()); buf[protocol] == unix.IPPROTO_UDP {
+				if _, ok := firewall.pass(time.Now(), n); !ok {
+					continue
+				}
 			}
-			if s.Rate > 0 {
-				free = free.Add(time.Duration(n) * 8 * time.Second / time.Duration(s.Rate))
+			if due, ok := line.pass(time.Now(), n); ok {
+				underWay <- packet{bytes.Clone(buf[:n]), due}
 			}
-			underWay <- packet{append([]byte(nil), buf[:n]...), free.Add(s.RTT / 2)}
 		}
 	})
 	l.wg.Go(func() {
@@ -144,11 +141,28 @@ func (l *Line) carry(s Shape, from, to *os.File) {
 }
 
 func (l *Line) drops(packet []byte) bool {
-	const protocol = 9 // offset in an IPv4 header
 	most := int(l.MaxUDP.Load())
 	return len(packet) <= protocol ||
 		packet[protocol] == unix.IPPROTO_UDP && (l.DropUDP.Load() || most > 0 && len(packet) > most) ||
 		packet[protocol] == unix.IPPROTO_TCP && l.DropTCP.Load()
+}
+
+// Cut makes a shaped line discard all packets, or ends that.
+func (l *Line) Cut(on bool) {
+	l.DropUDP.Store(on)
+	l.DropTCP.Store(on)
+}
+
+// SetCongestionControl gives the line's new TCP connections a congestion control. If locked is set, the kernel
+// refuses any other, as it does without that one's module.
+func (l *Line) SetCongestionControl(name string, locked bool) error {
+	if locked {
+		name = "lock " + name
+	}
+	route := func(peer string) func() error {
+		return func() error { return IP(nil, "route replace "+peer+" dev "+lineDevice+" congctl "+name) }
+	}
+	return errors.Join(l.Hub.Do(route(LineEdge)), l.Edge.Do(route(LineHub)))
 }
 
 // Bytes returns how many bytes the edge's device has sent and received, with IP headers.

@@ -38,14 +38,15 @@ type benchCase struct {
 	replicated bool
 	// hop, if set, runs the case on two nodes. It says what connects them: a route, a gateway or a
 	// link.
-	hop     string
-	tcp     bool    // Petiole's link uses TCP instead of QUIC
-	ws      bool    // the raw clients connect over WebSocket
-	mqtt    bool    // the server gets an MQTT listener, and mosquitto is measured too
-	replay  *replay // if set, the case replays an edge's backlog, and has no function run
-	trickle []cell  // if set, the case consists of these cells, and has no function run
-	conf    string  // further lines of the configuration
-	run     benchFunc
+	hop       string
+	tcp       bool       // Petiole's link uses TCP instead of QUIC
+	ws        bool       // the raw clients connect over WebSocket
+	mqtt      bool       // the server gets an MQTT listener, and mosquitto is measured too
+	replay    *replay    // if set, the case replays an edge's backlog, and has no function run
+	trickle   []cell     // if set, the case consists of these cells, and has no function run
+	crossings []crossing // likewise
+	conf      string     // further lines of the configuration
+	run       benchFunc
 	// runner, if set, takes the place of runOnce, for a case that configures its own servers.
 	runner runnerFunc
 	// bridged says that mosquitto takes the place of nats-server, which has no bridges.
@@ -100,7 +101,7 @@ func cases() []benchCase {
 		{name: casePublishers, syncAlways: true, extra: 2 * time.Minute, run: benchPublishers},
 		{name: "js-disk", extra: 5 * time.Minute, most: 2, run: benchDisk},
 		{name: caseCompressed, extra: 5 * time.Minute, most: 2, run: benchCompressed},
-	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches(), trickleBenches(),
+	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches(), trickleBenches(), lineBenches(),
 		rateBenches(), delayBenches())
 }
 

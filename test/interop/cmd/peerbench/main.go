@@ -97,10 +97,10 @@ func parse(args []string) (options, error) {
 	fs.IntVar(&o.backlog, "backlog", 500_000, "how many messages wait at the edge in the cases "+prefixReplay+"*")
 	fs.IntVar(&o.bridged, "bridged", 200_000, "how many messages wait at the edge in the case "+caseBridge)
 	fs.IntVar(&o.backup, "backup", 1000, "`megabytes` in the stream of the cases js-backup and js-restore")
-	fs.StringVar(&o.csv, "csv", "", "`file` or directory whose lines are the messages of the cases "+caseCompressed+", "+prefixTrickle+"sale* and "+prefixReplay+"*-rows (default: the sample messages)")
+	fs.StringVar(&o.csv, "csv", "", "`file` or directory whose lines are the messages of the cases "+caseCompressed+", "+prefixTrickle+"sale*, "+prefixLine+"*-sales-* and "+prefixReplay+"*-rows (default: the sample messages)")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
-	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-*, replay-* and trickle-* (default: built from this repository)")
+	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-*, replay-*, line-* and trickle-* (default: built from this repository)")
 	fs.BoolVar(&o.packaged, "packaged", false, "measure the packages' edge and hub")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from test/peer)")
 	fs.StringVar(&o.mosquitto, "mosquitto", peerMosquitto, "mosquitto binary, measured with nats-server in the cases mqtt-* and trickle-*")
@@ -185,7 +185,7 @@ func mainErr(ctx context.Context, args []string) error {
 	}
 	started := time.Now()
 	for _, c := range cases() {
-		if !o.run.MatchString(c.name) || c.trickle != nil {
+		if !o.run.MatchString(c.name) || c.trickle != nil || c.crossings != nil {
 			continue
 		}
 		rep.measure(ctx, &o, c, binaries, work)
@@ -195,6 +195,7 @@ func mainErr(ctx context.Context, args []string) error {
 		}
 	}
 	rep.measureTrickles(ctx, &o, binaries, work)
+	rep.measureLines(ctx, &o, binaries, work)
 	if len(rep.Samples) == 0 && len(rep.Failures) == 0 {
 		return fmt.Errorf("-run %q matches none of the cases %s", o.run, strings.Join(names(), ", "))
 	}
@@ -329,7 +330,7 @@ func build(ctx context.Context, o *options, dir string) (map[string]string, erro
 	}
 	err := p.Missing(ctx, dir)
 	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool {
-		return (c.replicated || c.hop != "" || c.replay != nil || c.trickle != nil || c.runner != nil) && o.run.MatchString(c.name)
+		return (c.replicated || c.hop != "" || c.replay != nil || c.trickle != nil || c.crossings != nil || c.runner != nil) && o.run.MatchString(c.name)
 	}) {
 		own := rig.Programs{Edge: p.Edge, Hub: o.hub}
 		err = own.Missing(ctx, dir, true)
