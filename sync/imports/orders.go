@@ -145,7 +145,7 @@ func (s *sender) noteSynced() {
 	if !s.req.Orders || s.req.Collected {
 		return
 	}
-	synced := s.confirmed.current && len(s.unconfirmed) == 0 && !s.owed
+	synced := s.confirmed.current && len(s.unconfirmed.batches) == 0 && !s.owed
 	s.sharedStream.mu.Lock()
 	defer s.sharedStream.mu.Unlock()
 	state := s.sharedStream.synced[s]

@@ -22,8 +22,6 @@ import (
 )
 
 const (
-	// window is the number of batches that the hub may send before the edge has confirmed them.
-	window = 4
 	// A feed's batch size adapts to the speed of the network, so that little is sent again after a
 	// disconnect. The size doubles when the edge confirms a batch within the duration fast, and
 	// halves when it needs longer than the duration slow.
@@ -84,7 +82,7 @@ func (in *inbox) put(t frame.Type, body []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if t == typeHave {
-		in.haves = min(in.haves+1, window)
+		in.haves = min(in.haves+1, maxWindow)
 	} else {
 		in.check = append([]byte{}, body...)
 	}
@@ -119,20 +117,12 @@ type sender struct {
 	count       uint64            // the number of matching messages that the edge was told when it last caught up
 	size        uint64            // the stream's size in bytes, as in the last batch that was sent
 	owed        bool              // a batch that reaches the stream's last sequence must be sent, even if it is empty, because the edge waits for one
-	unconfirmed []sent
+	unconfirmed window
 	pending     uint64 // number of matching messages after the last batch read
 	confirmed   progress
 	stored      atomic.Uint64 // the edge needs no message up to this sequence
 
 	toldClock, toldAt time.Time // grant.Now of the last grant, and when that was sent
-}
-
-// sent describes a batch that the edge has yet to confirm.
-type sent struct {
-	at      time.Time
-	through uint64
-	msgs    int
-	current bool
 }
 
 // lead serves a feed of a stream that this node leads, and returns why the feed ended.
@@ -355,7 +345,7 @@ func (s *sender) run(ctx context.Context) error {
 		} else if answered {
 			changed = nil
 		}
-		if changed != nil || len(s.unconfirmed) == window {
+		if changed != nil || s.unconfirmed.full() {
 			s.noteSynced()
 			select {
 			case <-changed:
@@ -412,8 +402,8 @@ func closed(ch <-chan struct{}) bool {
 // (typeCheck). It reports whether it answered such a request.
 func (s *sender) receive() (answered bool, _ error) {
 	haves, check := s.in.take()
-	for _, b := range s.unconfirmed[:min(haves, len(s.unconfirmed))] {
-		s.unconfirmed = s.unconfirmed[1:]
+	for range min(haves, len(s.unconfirmed.batches)) {
+		b := s.unconfirmed.confirm(time.Now())
 		s.confirmed = progress{through: b.through, current: b.current}
 		s.stored.Store(b.through)
 		switch took := time.Since(b.at); {
@@ -482,7 +472,7 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 	s.count = b.count
 	s.size = b.bytes
 	s.owed = !b.current
-	s.unconfirmed = append(s.unconfirmed, sent{time.Now(), b.through, b.msgs, b.current})
+	s.unconfirmed.batches = append(s.unconfirmed.batches, sent{time.Now(), b.through, b.msgs, len(b.frames), b.current})
 	return b.current, s.out(b.frames, s.progress())
 }
 
@@ -500,9 +490,9 @@ func (s *sender) grantOutdated() bool {
 func (s *sender) progress() progress {
 	p := s.confirmed
 	p.lacks = s.pending
-	for _, b := range s.unconfirmed {
+	for _, b := range s.unconfirmed.batches {
 		p.lacks += uint64(b.msgs)
 	}
-	p.current = p.current && len(s.unconfirmed) == 0 && s.pending == 0 && !s.req.RemovalsOnly
+	p.current = p.current && len(s.unconfirmed.batches) == 0 && s.pending == 0 && !s.req.RemovalsOnly
 	return p
 }
