@@ -2,6 +2,7 @@ package link
 
 import (
 	"encoding/json"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -42,9 +43,16 @@ type losses struct {
 	watch  loss.Watch
 	found  chan heldBack            // passes the limits of both ends to followLoss
 	latest atomic.Pointer[heldBack] // the latest of them
-
-	dials checkPacer // only followLoss uses it
 }
+
+// changes spaces out the changes to TCP. One goroutine at a time uses it: that of a session, or Edge.run between sessions.
+type changes struct {
+	stay   checkPacer // its pause is how long an idle link stays on TCP
+	failed checkPacer // after a change that got no connection, or one that broke soon
+}
+
+// fail delays the next change. Otherwise a path that breaks TCP after its handshake would keep ending the link.
+func (c *changes) fail(t *Timing) { c.failed.done(t.tcpPing(), slowAfter*t.Reconnect) }
 
 func (l *losses) note(limit loss.Limit, end string) {
 	h := heldBack{limit, end, time.Now()}
@@ -131,14 +139,14 @@ func (s *uplink) leaveQUIC(limit *heldBack) (why string) {
 		}
 		return d
 	}
-	if s.losses.dials.due() {
+	if e.changes.failed.due() {
 		if d := dial(); d != nil && s.leaveFor(d, dial) {
-			e.changes.done(timing.tcpPing(), hour)
+			e.changes.stay.done(timing.tcpPing(), hour)
 			return ""
 		}
-		s.losses.dials.done(timing.Attempt, hour/4)
+		e.changes.fail(timing)
 	}
-	return "TCP may be faster, so permit it to the hub. " + t.tcpProblems()
+	return strings.TrimSpace("the change to TCP has failed, so check that TCP reaches the hub. " + t.tcpProblems())
 }
 
 // explainTransport updates the transport's reason at both ends. cause says why lost packets slow the link down, or is empty.

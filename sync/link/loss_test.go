@@ -97,20 +97,38 @@ func TestBacklogsThatComeAndGo(t *testing.T) {
 	})
 }
 
+// A firewall resets each TCP connection soon after its handshake. The tries become rare, and QUIC carries the backlog.
+func TestChangesThatFail(t *testing.T) {
+	simulateSite(t, poorRTT, func(s *site) {
+		s.line.SetLine("edge", "hub", poorLine)
+		last, e, resets := s.addBacklog(100), s.runEdge(nil), 0
+		for began := time.Now(); s.targets.Count("PLANT") < last && time.Since(began) < time.Hour; time.Sleep(time.Second) {
+			if strings.Contains(e.Status().TransportReason, "slow QUIC down") {
+				s.line.Reset("edge", "hub")
+				resets++
+			}
+		}
+		if linktest.InOrder(t, s.targets.Seqs("PLANT"), 1, uint64(last)); resets < 2 || resets > 4 {
+			t.Errorf("the link has tried TCP %d times", resets)
+		}
+	})
+}
+
 func TestLossyLinkSaysWhyItStays(t *testing.T) {
 	for want, prepare := range map[string]func(*site){
 		"link { carrier } rules out TCP": func(s *site) { s.options = func(o *EdgeOptions) { o.Config.Transport = transport.QUIC } },
 		"the link saves its monthly budget": func(s *site) {
 			s.options = func(o *EdgeOptions) { o.Budget = func() *fleet.Budget { return &fleet.Budget{Monthly: 1e9} } }
 		},
-		"TCP may be faster, so permit it to the hub. TCP port 7423: connection refused": func(s *site) { s.refuseTCP.Store(true) },
+		"check that TCP reaches the hub. TCP port 7423: connection refused": func(s *site) { s.refuseTCP.Store(true) },
 	} {
 		t.Run(want, func(t *testing.T) {
 			simulateSite(t, poorRTT, func(s *site) {
 				s.line.SetLine("edge", "hub", poorLine)
 				prepare(s)
 				last, e := s.addBacklog(8), s.runEdge(nil)
-				s.awaitReason(e, "QUIC; lost packets slow the backlog down: "+want)
+				s.awaitReason(e, "QUIC; lost packets slow the backlog down: ")
+				s.awaitReason(e, want)
 				s.targets.WaitCount(t, "PLANT", last)
 				if took, st := s.awaitReason(e, ""), e.Status(); took > 30*time.Second || st.Connects != 1 || st.LastError != "" {
 					t.Errorf("the reason has ended %v after the backlog, with %+v", took, st)

@@ -39,7 +39,7 @@ func (s *stay) step(rate int64, limited bool) (over, futile bool) {
 // The patience doubles with each change that soon follows another, so backlogs that come and go do not make the link flap.
 func (s *uplink) stayForBacklog() (futile *heldBack) {
 	step := s.e.conf.Timing.Idle / 5
-	st := stay{quic: s.d.lossy.Rate, patience: int(s.e.changes.pause.Last() / step)}
+	st := stay{quic: s.d.lossy.Rate, patience: int(s.e.changes.stay.pause.Last() / step)}
 	for before := s.Conn().Stats(); retry.Sleep(s.Context(), step); {
 		now, limit := s.Conn().Stats(), s.losses.latest.Load()
 		bytes := max(now.BytesSent-before.BytesSent, now.BytesReceived-before.BytesReceived)
