@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"petiole/internal/base/ram"
 )
 
 func (osFS) InMemory(dir string) bool {
@@ -20,7 +22,7 @@ func (osFS) InMemory(dir string) bool {
 	if uint32(st.Type) != unix.OVERLAYFS_SUPER_MAGIC {
 		return isMemory(st)
 	}
-	return overlayInMemory(st, upperLayers(), memoryPages())
+	return overlayInMemory(st, upperLayers(), float64(ram.Total())/float64(os.Getpagesize()))
 }
 
 func isMemory(st unix.Statfs_t) bool {
@@ -54,13 +56,4 @@ func upperLayers() (list []unix.Statfs_t) {
 		}
 	}
 	return list
-}
-
-// memoryPages returns the number of pages of the machine's memory, or 0 if it is unknown.
-func memoryPages() float64 {
-	var info unix.Sysinfo_t
-	if unix.Sysinfo(&info) != nil {
-		return 0
-	}
-	return float64(info.Totalram) * float64(info.Unit) / float64(os.Getpagesize())
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/heap"
 	"petiole/internal/base/escape"
 	"petiole/internal/config"
 	"petiole/node"
@@ -226,6 +227,7 @@ func serve(cmd *cobra.Command, f *Flags) error {
 		}
 		return next, err
 	}
+	heap.Relax()
 	return node.Serve(f.program.Server, cfg, node.ServeOptions{Load: load, Stderr: cmd.ErrOrStderr(), Supervisor: f.program.supervisor})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/ram"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 )
@@ -72,7 +73,7 @@ func (d *Documents) jetStreamConfig() JetStreamConfig {
 		cfg.MaxStore = max(d.o.Engine.Space().Free, 0) + int64(d.jetStreamStats().Store)
 	}
 	if cfg.MaxMemory <= 0 {
-		cfg.MaxMemory = machineMemory()
+		cfg.MaxMemory = ram.Total()
 	}
 	return cfg
 }

@@ -24,12 +24,3 @@ func processUsage() (mem int64, cpu time.Duration) {
 	}
 	return mem, cpu
 }
-
-// machineMemory returns the machine's total memory in bytes.
-func machineMemory() int64 {
-	var info unix.Sysinfo_t
-	if unix.Sysinfo(&info) != nil {
-		return 0
-	}
-	return int64(uint64(info.Totalram) * uint64(info.Unit)) //nolint:unconvert // of 32 bits elsewhere
-}

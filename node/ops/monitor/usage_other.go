@@ -14,6 +14,3 @@ func processUsage() (mem int64, cpu time.Duration) {
 	runtime.ReadMemStats(&st)
 	return int64(st.Sys - st.HeapReleased), 0
 }
-
-// machineMemory returns 0: the value is unknown on this platform.
-func machineMemory() int64 { return 0 }
