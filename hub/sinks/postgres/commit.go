@@ -147,7 +147,7 @@ func (t *Table) commit(ctx context.Context, sql string, batch *sink.Batch, rows 
 		formats[i] = binaryFormat
 	}
 	write := statement{t.expand(sql), params, formats}
-	results, err := t.transact(ctx, append([]statement{write}, t.guards(b.Rows)...))
+	results, err := t.transact(ctx, len(b.Rows) <= fewRows, append([]statement{write}, t.guards(b.Rows)...))
 	if wasOvertaken(err) {
 		return sink.Position{}, sink.ErrConflict
 	}
@@ -190,11 +190,16 @@ type statement struct {
 
 // readCommitted runs a statement in a transaction of its own, after some settings.
 func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, formats []int16, settings ...string) (*pgconn.Result, error) {
+	return t.after(ctx, settings, false, statement{sql, params, formats})
+}
+
+// after is like readCommitted. prepare is as in transact.
+func (t *Table) after(ctx context.Context, settings []string, prepare bool, s statement) (*pgconn.Result, error) {
 	var all []statement
 	for _, set := range settings {
 		all = append(all, statement{sql: set})
 	}
-	results, err := t.transact(ctx, append(all, statement{sql, params, formats}))
+	results, err := t.transact(ctx, prepare, append(all, s))
 	if err != nil {
 		return nil, err
 	}
@@ -203,12 +208,22 @@ func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, 
 
 // transact runs statements in one transaction, and returns their results. At a stricter level of isolation, sinks
 // that share the table of positions would fail each other. The statements travel together, so no lock
-// waits for this node.
-func (t *Table) transact(ctx context.Context, statements []statement) ([]*pgconn.Result, error) {
+// waits for this node. With prepare, the server keeps their plans for the next time.
+func (t *Table) transact(ctx context.Context, prepare bool, statements []statement) (_ []*pgconn.Result, err error) {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
 	for _, s := range statements {
-		batch.ExecParams(s.sql, s.params, nil, s.formats, nil)
+		var name string
+		if prepare {
+			if name, err = t.prepared.name(ctx, t.conn, s.sql); err != nil {
+				return nil, err
+			}
+		}
+		if name != "" {
+			batch.ExecPrepared(name, s.params, s.formats, nil)
+		} else {
+			batch.ExecParams(s.sql, s.params, nil, s.formats, nil)
+		}
 	}
 	batch.ExecParams("COMMIT", nil, nil, nil, nil)
 	results, err := t.conn.ExecBatch(ctx, &batch).ReadAll()

@@ -154,12 +154,12 @@ func (t *Table) duplicatesAmong(ctx context.Context, rows []*sink.Row, statement
 }
 
 // search reduces rows to those that a statement selects. more has its parameters from $5 on.
-func (t *Table) search(ctx context.Context, statement string, rows []*sink.Row, more ...[]byte) ([]*sink.Row, error) {
+func (t *Table) search(ctx context.Context, sql string, rows []*sink.Row, more ...[]byte) ([]*sink.Row, error) {
 	if len(rows) == 0 {
 		return nil, nil
 	}
 	params := slices.Concat(t.arrays.encodeIDs(rows), textParams(t.qualify(t.index.name)), more)
-	result, err := t.readCommitted(ctx, t.expand(statement), params, []int16{binaryFormat}, byIndex...) // text is the same in both formats
+	result, err := t.after(ctx, byIndex, len(rows) <= fewRows, statement{t.expand(sql), params, []int16{binaryFormat}}) // text is the same in both formats
 	if err != nil {
 		return nil, withoutData(err)
 	}

@@ -46,14 +46,15 @@ type Options struct {
 
 // Table is a [sink.Destination].
 type Table struct {
-	options Options
-	conn    *pgconn.PgConn // nil before the first call, and after an error
-	user    string         // of the last login
-	schema  string         // as the server resolved it
-	newest  newestRow      // of the position that Open or Commit last returned
-	exports []byte         // of that position too
-	arrays  arrays
-	index   idIndex
+	options  Options
+	conn     *pgconn.PgConn // nil before the first call, and after an error
+	user     string         // of the last login
+	schema   string         // as the server resolved it
+	newest   newestRow      // of the position that Open or Commit last returned
+	exports  []byte         // of that position too
+	arrays   arrays
+	prepared prepared
+	index    idIndex
 	// hasRecords says that the sink reads the table of changes.
 	hasRecords bool
 	horizon    horizon

@@ -58,6 +58,7 @@ func TestServer(t *testing.T) {
 		{"search cost", testSearchCost},
 		{"quotes", testQuotes},
 		{"sessions", testSessions},
+		{"prepared statements", testPrepared},
 		{"rights", testRights},
 		{"periods", testPeriods},
 		{"old periods", testOldPeriods},
