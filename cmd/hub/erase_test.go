@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io/fs"
@@ -17,6 +16,7 @@ import (
 	"petiole/internal/testkit/apptest"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/pgtest"
+	"petiole/internal/testkit/unpack"
 )
 
 // Each script has a database whose URL is $DATABASE. In the full form it is behind PgBouncer.
@@ -80,7 +80,7 @@ func cmdStores(ts *testscript.TestScript, neg bool, args []string) {
 			return err
 		}
 		content, _ := os.ReadFile(path) // the program may just have removed it
-		if bytes.Contains(content, []byte(args[0])) {
+		if unpack.Contains(content, []byte(args[0])) {
 			found = append(found, path)
 		}
 		return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/testkit/testwait"
+	"petiole/internal/testkit/unpack"
 )
 
 // filesWith returns the files below dir that contain text.
@@ -26,7 +27,7 @@ func filesWith(t *testing.T, dir string, text []byte) (names []string) {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		if bytes.Contains(b, text) {
+		if unpack.Contains(b, text) {
 			names = append(names, path)
 		}
 		return err

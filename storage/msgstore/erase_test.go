@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"petiole/internal/testkit/unpack"
 	"petiole/storage"
 )
 
@@ -21,7 +22,7 @@ func filesWith(t *testing.T, dir, text string) (names []string) {
 			return err
 		}
 		b, err := os.ReadFile(path)
-		if bytes.Contains(b, []byte(text)) {
+		if unpack.Contains(b, []byte(text)) {
 			names = append(names, filepath.Base(path))
 		}
 		return err

@@ -1,7 +1,6 @@
 package router_test
 
 import (
-	"bytes"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/testkit/nodetest"
+	"petiole/internal/testkit/unpack"
 )
 
 // A message is erased, and its stream is deleted before the followers have applied the erasure. The
@@ -19,7 +19,7 @@ func TestErase_OutlastsItsStream(t *testing.T) {
 		copies := func() (n int) {
 			for _, node := range r.Nodes {
 				check(filepath.WalkDir(node.Dir, func(path string, _ fs.DirEntry, _ error) error {
-					if b, _ := os.ReadFile(path); bytes.Contains(b, text) {
+					if b, _ := os.ReadFile(path); unpack.Contains(b, text) {
 						n++
 					}
 					return nil

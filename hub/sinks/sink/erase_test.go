@@ -1,7 +1,6 @@
 package sink
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +26,7 @@ import (
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/unpack"
 	"petiole/node/ops/admin"
 	"petiole/storage/vfs"
 )
@@ -273,7 +273,7 @@ func (r *erasureRig) stored(customers ...int) (found []int) {
 		}
 		return err
 	}))
-	return slices.DeleteFunc(slices.Clone(customers), func(n int) bool { return !bytes.Contains(all, fmt.Append(nil, n)) })
+	return slices.DeleteFunc(slices.Clone(customers), func(n int) bool { return !unpack.Contains(all, fmt.Append(nil, n)) })
 }
 
 // After an erasure, no file of the hub has the text. No sink lacks a row or has missed a message, and the other sales stay.

@@ -3,10 +3,9 @@
 package main
 
 import (
-	"bytes"
 	"encoding/binary"
 
-	"github.com/klauspost/compress/zstd"
+	"petiole/internal/testkit/unpack"
 )
 
 // frame is a compressed chunk, from its key to the end of its zstd frame. Damage in it may destroy all of its messages.
@@ -15,24 +14,13 @@ type frame struct {
 	content  []byte
 }
 
-var frameMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
-
 // cutFrames returns the zstd frames in a file's bytes, and zeroes them in b.
 func cutFrames(b []byte) (list []frame) {
-	d, _ := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(1<<20)) // fails only for invalid options
-	defer d.Close()
-	for at := 0; ; at++ {
-		skip := bytes.Index(b[at:], frameMagic)
-		if skip < 0 {
-			return list
-		}
-		at += skip
-		end := at + frameLength(b[at:])
-		if content, err := d.DecodeAll(b[at:end], nil); err == nil {
-			list = append(list, frame{chunkStart(b, at), end, content})
-			clear(b[at:end])
-		}
+	for f := range unpack.Frames(b) {
+		list = append(list, frame{chunkStart(b, f.From), f.To, f.Content})
+		clear(b[f.From:f.To])
 	}
+	return list
 }
 
 // chunkStart returns where the key of the chunk with that body lies; see storage/msgstore/compress.go.
@@ -44,23 +32,4 @@ func chunkStart(b []byte, body int) int {
 		}
 	}
 	return body
-}
-
-// frameLength follows the block headers of the frame that b begins with (RFC 8878, 3.1.1.2).
-func frameLength(b []byte) int {
-	const blockHeader, checksum, repeatedByte = 3, 4, 1
-	var h zstd.Header
-	if h.Decode(b) != nil {
-		return 0
-	}
-	at := h.HeaderSize
-	for last := false; !last && at+4 <= len(b); {
-		block := int(binary.LittleEndian.Uint32(b[at:]) & 0xffffff)
-		size := block >> 3
-		if block>>1&3 == repeatedByte {
-			size = 1
-		}
-		at, last = at+blockHeader+size, block&1 == 1
-	}
-	return min(at+checksum, len(b))
 }

@@ -1,7 +1,6 @@
 package sites
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/unpack"
 	"petiole/storage"
 	"petiole/test/scenario"
 )
@@ -71,7 +71,7 @@ func (x *expiring) gone(customer string) bool {
 func filesWith(machines []*scenario.Machine, texts ...string) (names []string) {
 	for _, m := range machines {
 		for name, content := range m.Snapshot() {
-			if slices.ContainsFunc(texts, func(text string) bool { return bytes.Contains(content, []byte(text)) }) {
+			if slices.ContainsFunc(texts, func(text string) bool { return unpack.Contains(content, []byte(text)) }) {
 				names = append(names, m.Name+":"+m.Disk.Rel(name))
 			}
 		}
