@@ -50,6 +50,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 			c.Cluster = &config.Cluster{TLS: &config.TLS{}}
 			c.Gateway = &config.Gateway{TLS: &config.TLS{}}
 			c.Link.Manage, c.Link.HubAPI, c.Link.Logs = new(false), new(false), new(false)
+			c.JetStream.CompressExports = new(false)
 			c.Link.Cluster = &plan.Cluster{}
 			c.Auth.Callout = &config.Callout{}
 			c.LeafNodes = config.LeafNodes{Port: 1, TLS: &config.TLS{}}

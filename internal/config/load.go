@@ -433,7 +433,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 				}
 				ownDurationKey(&js.SyncInterval, time.Millisecond)(d, v, accepts)
 			}},
-			{names: []string{"compress_exports"}, accepts: "true or false", set: boolKey(&js.CompressExports)},
+			{names: []string{"compress_exports"}, accepts: "true or false", set: optionalBoolKey(&js.CompressExports)},
 			{names: []string{"enabled", "enable"}, accepts: "true or false", set: boolKey(&js.Enabled)},
 			{names: []string{"domain"}, accepts: "a name without blanks, dots, quotes or wildcards", set: func(d *decoder, v value, accepts string) {
 				nameKey(&js.Domain)(d, v, accepts)

@@ -49,9 +49,9 @@ func TestCompressionSwitches(t *testing.T) {
 			own, export, marked bool
 		}{
 			{"at first", func() {}, true, false, true},
-			{"with compress_exports", func() { r.e.SetCompressExports(true) }, true, true, true},
+			{"with compress_exports", func() { r.e.SetCompressExports(new(true)) }, true, true, true},
 			{"after an update", func() { must(r.js.UpdateStream(t.Context(), jetstream.StreamConfig{Name: "S"})) }, false, true, true},
-			{"without compress_exports", func() { r.e.SetCompressExports(false) }, false, false, true},
+			{"without compress_exports", func() { r.e.SetCompressExports(new(false)) }, false, false, true},
 		} {
 			step.do()
 			own, export := r.compressesNext("S"), r.compressesNext("E")

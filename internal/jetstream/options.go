@@ -32,8 +32,9 @@ type Options struct {
 	// it is acknowledged after the write, and synced within this interval.
 	SyncInterval time.Duration
 	// CompressExports compresses the files of capture streams, derived streams and streams that take
-	// exports, whatever their own setting. It leaves buckets alone.
-	CompressExports bool
+	// exports, whatever their own setting. If it is nil, that holds only for the streams that exports
+	// have made. It leaves buckets alone.
+	CompressExports *bool
 	// Clustered says that [Engine.Join] will be called.
 	Clustered bool
 	// RestoreOnly keeps the streams that Engine.Restore creates from serving until the next Open. So

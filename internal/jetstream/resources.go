@@ -61,7 +61,7 @@ type resources struct {
 	hasImports    atomic.Bool // an import has been opened since the start
 
 	joined          atomic.Pointer[Cluster] // see Engine.Join
-	compressExports atomic.Bool             // see Options.CompressExports
+	compressExports atomic.Pointer[bool]    // see Options.CompressExports
 
 	// Opened by recovery.
 	meta     *metadb.DB
