@@ -83,6 +83,16 @@ type Message struct {
 	Subject string
 	Header  []byte // raw NATS header block, "NATS/1.0\r\n...\r\n\r\n"; nil if none
 	Data    []byte
+	// Stamped says that Header is a stamp, the short form of package stamp. Append takes such messages, and no read returns one.
+	Stamped bool
+}
+
+// HeaderLen returns the length of the header as text.
+func (m *Message) HeaderLen() int {
+	if m.Stamped && len(m.Header) > 0 {
+		return len(m.Header) + int(m.Header[0])
+	}
+	return len(m.Header)
 }
 
 // Size returns the number of bytes that the message counts towards a stream's limits.
@@ -91,7 +101,7 @@ func (m *Message) Size() uint64 {
 	// bytes in addition to the contents, and 4 more for the length of a header.
 	n := len(m.Subject) + len(m.Data) + 22 + 8
 	if len(m.Header) > 0 {
-		n += len(m.Header) + 4
+		n += m.HeaderLen() + 4
 	}
 	return uint64(n)
 }

@@ -84,8 +84,8 @@ func TestNewerFormats(t *testing.T) {
 			})
 		},
 		"msgs.db": func(dir string) error {
-			return value(streamFile(dir, "msgs.db"), "store", "identity", 4, func(c string) uint32 {
-				return sum(sum(0, strings.Repeat("\x00", 16), "store")^(4^2), "identity", c)
+			return value(streamFile(dir, "msgs.db"), "store", "identity", 6, func(c string) uint32 {
+				return sum(sum(0, strings.Repeat("\x00", 16), "store")^(6^2), "identity", c)
 			})
 		},
 		"floor": func(dir string) error {

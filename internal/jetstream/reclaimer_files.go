@@ -11,6 +11,7 @@ import (
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
+	"petiole/storage/metadb"
 	"petiole/storage/msgstore"
 )
 
@@ -35,7 +36,7 @@ func (rc *reclaimer) mostlyFree(r *replica.Replica) bool {
 		return false
 	}
 	file, messages := rc.fileSize(r), int64(r.Store.State().Bytes)
-	if file >= reusable && rc.hasCompressed(r.Group) {
+	if file >= reusable && (rc.hasCompressed(r.Group) || rc.hasFormat(metadb.Stamps)) {
 		if w, err := r.Waste(); err == nil {
 			messages = w.Stored
 		}

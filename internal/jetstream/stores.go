@@ -54,7 +54,7 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 	o := filestore.Options{
 		Dir: st.dir.Stream(g), FS: st.o.FS, Create: create,
 		Open: func(dir string, o msgstore.Options) (filestore.Backing, error) {
-			o.Compress = st.compressOption(g)
+			o.Compress, o.KeepStamps = st.compressOption(g), st.keepsStamps
 			return st.openFile(dir, o)
 		},
 		Stored:   st.writes.message,
@@ -88,7 +88,7 @@ func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filesto
 	o := st.fileOptions(g, create)
 	o.Open = func(dir string, o msgstore.Options) (filestore.Backing, error) {
 		o.Log, o.Wrote, o.ForceGC, o.Strict = st.log, st.writes.file, st.o.ForceGC, strict
-		o.Compress = st.compressOption(g)
+		o.Compress, o.KeepStamps = st.compressOption(g), st.keepsStamps
 		return st.o.openStore(dir, o)
 	}
 	return o

@@ -29,7 +29,7 @@ func (w *writer) addCompressed(b *bbolt.Bucket) error {
 		if err := p.add(&w.m); err != nil {
 			return err
 		}
-		w.more = w.cur.Next(&w.m)
+		w.next()
 	}
 	return p.flush()
 }
@@ -59,22 +59,5 @@ func (w compressingWriter) chunkBase(seq uint64) (uint64, error) { return w.tail
 
 func (w compressingWriter) putChunk(base, _ uint64, v []byte) error {
 	w.bytes += len(v)
-	return w.ds.putChunk(w.bucket, base, v)
-}
-
-// putChunk stores a chunk in the message bucket b. With the file's first compressed chunk it raises
-// the file's version, so that older programs refuse the file and do not take the chunk for damage.
-func (ds *diskStore) putChunk(b *bbolt.Bucket, base uint64, v []byte) error {
-	if isCompressed(v) && !hasCompressed(b.Tx()) {
-		if err := putIdentity(b.Tx(), ds.uid, compressedVersion); err != nil {
-			return err
-		}
-	}
-	return b.Put(seqKey(base), v)
-}
-
-// hasCompressed reports whether the file has ever held a compressed chunk.
-func hasCompressed(tx *bbolt.Tx) bool {
-	v := tx.Bucket(bucketStore).Get(keyIdentity)
-	return len(v) > 0 && v[0] == compressedVersion
+	return w.ds.putChunk(w.bucket, base, v, w.stamps)
 }

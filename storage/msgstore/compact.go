@@ -139,7 +139,7 @@ func (s *Store) Waste() (Waste, error) {
 // stored estimates the disk space of live bytes of messages, if the last checkpoint takes used bytes.
 func (ds *diskStore) stored(live, used int64) int64 {
 	_ = ds.view(func(tx *bbolt.Tx) error { // after an error, assume no compression
-		if !hasCompressed(tx) {
+		if formsOf(tx) == 0 {
 			return nil
 		}
 		_, saved, _, _, err := ds.readState(tx)

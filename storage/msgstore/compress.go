@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"math"
 	"sync"
+	"sync/atomic"
 	"weak"
 
 	"github.com/klauspost/compress/zstd"
@@ -42,13 +43,15 @@ const (
 	atLastTime       = atBodySum + 4
 	atBodyOffset     = atLastTime + 8
 	compressedHeader = atBodyOffset + 2
-	// compressedMax is the most that a chunk of several messages unpacks to. It is below chunkMax,
-	// because the stand-ins for damaged records may be a little longer than the records.
+	// compressedMax is the most that a chunk of several messages unpacks to, with the text of its stamps. It is
+	// below chunkMax, because the stand-ins for damaged records may be a little longer than that.
 	compressedMax = 63 << 10
 	// recordTime is the offset of a record's time, after its checksum and sequence.
 	recordTime = 6
 	// maxUnpacked bounds a chunk of one message. Records of more than half of it stay plain.
 	maxUnpacked = 128 << 20
+	// largeRecord is the size from which a record may be a photo.
+	largeRecord = 4 << 10
 	// zstdWindow bounds the memory of encoder and decoder, whatever a message's size.
 	zstdWindow = 128 << 10
 	// zstdSlack is spare capacity that lets the decoder copy whole words.
@@ -168,6 +171,7 @@ func decodeRuns(runs []byte, n int) (table, rest []byte, err error) {
 // codec holds a file's zstd state and the chunks that were read last. All its pointers are weak:
 // the next garbage collection frees whatever is not in use, so an idle stream keeps nothing.
 type codec struct {
+	misses  atomic.Uint32 // attempts in a row on large new messages that have saved too little
 	encoder weakly[zstd.Encoder]
 	decoder weakly[zstd.Decoder]
 	recent  [16]weakly[unpacked] // indexed by a part of the chunk's checksum
@@ -203,7 +207,7 @@ func (c *codec) encode(dst, src []byte) []byte {
 	if e == nil {
 		// NewWriter fails only for invalid options.
 		e, _ = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(zstdWindow), zstd.WithLowerEncoderMem(true), zstd.WithAllLitEntropyCompression(true))
+			zstd.WithEncoderCRC(false), zstd.WithWindowSize(zstdWindow), zstd.WithLowerEncoderMem(true), zstd.WithAllLitEntropyCompression(true))
 		c.encoder.store(e)
 	}
 	return e.EncodeAll(src, dst)
@@ -228,14 +232,31 @@ type compressor struct {
 
 // compress returns a compressed chunk of rs, which is valid until the next call. It returns nil if
 // that would save less than an eighth, or if a record is damaged and must stay recognisable.
+//
+// After maxBackoff such results for large new messages, as with photos, it makes only one attempt in maxBackoff.
 func (z *compressor) compress(base uint64, rs []rawRecord) []byte {
+	if !rs[0].fresh || len(rs[0].rec) < largeRecord {
+		return z.attempt(base, rs)
+	}
+	misses := &z.ds.codec.misses
+	if n := misses.Add(1); n > maxBackoff && n%maxBackoff != 0 {
+		return nil
+	}
+	v := z.attempt(base, rs)
+	if v != nil {
+		misses.Store(0)
+	}
+	return v
+}
+
+func (z *compressor) attempt(base uint64, rs []rawRecord) []byte {
 	seal, size := z.ds.msgs, 0
 	v := appendRuns(append(z.out[:0], make([]byte, compressedHeader)...), base, rs)
 	var previous uint64
 	for _, r := range rs {
 		var m storage.Message
 		n, err := parseRecord(&m, base, r.rec)
-		if err != nil || n != len(r.rec) || n > maxUnpacked/2 || binary.LittleEndian.Uint32(r.rec) != seal.record(r.seq, r.rec[recordTime:]) {
+		if err != nil || n != len(r.rec) || n > maxUnpacked/2 || !r.fresh && binary.LittleEndian.Uint32(r.rec) != seal.record(r.seq, r.rec[recordTime:]) {
 			return nil
 		}
 		v, previous = binary.AppendVarint(v, int64(m.Size()-previous)), m.Size()
@@ -298,7 +319,7 @@ func (c *chunk) splitColumns(content []byte) bool {
 		delta, n := binary.Varint(times)
 		time, times = time+delta, times[n:]
 		var subject, header, data uint64
-		rest, err := decodeNumbers(content, &subject, &header, &data)
+		rest, err := decodeNumbers(bytes.TrimPrefix(content, []byte{stampMark}), &subject, &header, &data)
 		length := subject + max(header, 1) - 1 + data
 		if err != nil || length > uint64(len(rest)) {
 			return false
@@ -334,7 +355,7 @@ func (ds *diskStore) unpack(c *chunk) {
 	}
 	for i := range c.n {
 		rec := c.record(i)
-		binary.LittleEndian.PutUint32(rec, ds.msgs.record(c.seq(i), rec[recordTime:]))
+		ds.msgs.sealRecord(c.seq(i), rec)
 		binary.LittleEndian.PutUint16(rec[4:], uint16(c.delta(i)))
 	}
 }

@@ -101,7 +101,7 @@ func TestCompressedChunkRoundTrip(t *testing.T) {
 		for i := range msgs {
 			m := &msgs[i]
 			m.Data = append(m.Data, make([]byte, 200+recordSize(m))...)
-			rs = append(rs, rawRecord{base, m.Seq, appendRecord(nil, z.ds.msgs, base, m)})
+			rs = append(rs, rawRecord{base: base, seq: m.Seq, rec: appendRecord(nil, z.ds.msgs, base, m)})
 		}
 		n, _ := fitting(base, rs, chunkMax)
 		c, err := z.ds.openChunk(seqKey(base), z.compress(base, rs[:n]))
@@ -203,8 +203,8 @@ func TestCompressionBySizeAndContent(t *testing.T) {
 			}
 			c, _ := chunkOf(t, s, 3)
 			noError(t, s.disk.view(func(tx *bbolt.Tx) error {
-				if c.compressed() != (noise < size) || hasCompressed(tx) != c.compressed() || c.n > 1 && c.size() > 64<<10 {
-					t.Errorf("size %d, noise %d: chunk of %d bytes, compressed %v, in the file %v", size, noise, c.size(), c.compressed(), hasCompressed(tx))
+				if c.compressed() != (noise < size) || (formsOf(tx) == compressedForm) != c.compressed() || c.n > 1 && c.size() > 64<<10 {
+					t.Errorf("size %d, noise %d: chunk of %d bytes, compressed %v, in the file %v", size, noise, c.size(), c.compressed(), formsOf(tx))
 				}
 				return nil
 			}))

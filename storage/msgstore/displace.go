@@ -15,7 +15,7 @@ func (s *Store) Displaced(incoming, free int64) (int64, error) {
 	}
 	ds, displaced := s.disk, max(incoming-free, 0)
 	err := ds.view(func(tx *bbolt.Tx) error {
-		if displaced == 0 || !hasCompressed(tx) {
+		if displaced == 0 || formsOf(tx) == 0 {
 			return nil
 		}
 		var newest, oldest footprint
@@ -36,14 +36,14 @@ func (s *Store) Displaced(incoming, free int64) (int64, error) {
 	return displaced, err
 }
 
-// footprint is the size of some chunks, in the file and without compression.
+// footprint is the size of some chunks, in the file and without short forms.
 type footprint struct{ stored, plain int64 }
 
 // add counts a chunk without unpacking it. A damaged one counts as plain.
 func (f *footprint) add(s sealer, key, v []byte) {
 	size := len(v)
 	if c, err := parseChunk(s, key, v); err == nil {
-		size = c.size()
+		size = c.textSize()
 	}
 	f.stored += int64(len(v))
 	f.plain += int64(size)

@@ -12,7 +12,7 @@ import (
 // CRC32C. The checksum covers the store's identity, the bucket, the key and the content, so it
 // detects both damaged and misplaced values. Except in chunks it also covers the version, so an
 // intact value of an unknown version was written by a newer program. The identity's version stands
-// for the whole file, and must be the highest in it:
+// for the whole file, and must be the highest in it (see forms.go):
 //
 //	            0         1           5
 //	            ┌─────────┬───────────┬──────────────┐
@@ -57,8 +57,8 @@ import (
 // A second file holds the store's high-water mark; see highwater.go.
 const (
 	version = 2
-	// compressedVersion is the identity's version from the file's first compressed chunk on.
-	compressedVersion = 3
+	// newestVersion is the identity's version in a file with all short forms; see forms.
+	newestVersion = 5
 	// firstVersion is the format version whose checksums use the sealer's seed unchanged. Any
 	// other version alters the seed; see sealer.sum.
 	firstVersion = 2

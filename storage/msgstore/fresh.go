@@ -92,7 +92,7 @@ func (s *Store) makeFresh(path string, f memtable.Frozen) (err error) {
 	if err := s.disk.copyKVs(ds); err != nil {
 		return fmt.Errorf("copy keyed state: %w", err)
 	}
-	w := ds.newWriter(f, s.compress)
+	w := s.newWriter(ds, f)
 	w.newFile = true
 	for done := false; !done; {
 		if err := ds.update(func(tx *bbolt.Tx) (err error) {

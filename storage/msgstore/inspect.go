@@ -68,7 +68,7 @@ func (ds *diskStore) inspect() (Info, error) {
 		if err := ds.identify(tx); err != nil {
 			return err
 		}
-		info.Compressed = hasCompressed(tx)
+		info.Compressed = formsOf(tx)&compressedForm != 0
 		var err error
 		info.Applied, info.State, _, _, err = ds.readState(tx)
 		return err

@@ -89,6 +89,9 @@ type Options struct {
 	// Compress, if set, says whether a checkpoint compresses its messages. It is called outside any
 	// transaction, before each checkpoint that has messages. It must not use the store.
 	Compress func() bool
+	// KeepStamps, if set, says whether a checkpoint writes stamps, which older programs cannot read. Otherwise
+	// it writes their text. It is called like Compress, if the checkpoint has stamped messages.
+	KeepStamps func() bool
 	// ForceGC lets a checkpoint run the garbage collector after a large transaction.
 	ForceGC bool
 	// Wrote, if set, is called with the bytes that each transaction wrote, including those of
@@ -115,6 +118,7 @@ type Store struct {
 	disk       *diskStore
 	log        *slog.Logger
 	compress   func() bool // Options.Compress
+	keepStamps func() bool // Options.KeepStamps
 	forceGC    bool        // Options.ForceGC
 	noSync     bool        // tests only
 	applied    atomic.Uint64
@@ -244,7 +248,7 @@ func Open(dir string, o Options) (*Store, error) {
 
 // newStore returns a store on an open file. Its table is not loaded yet.
 func newStore(path string, db *bbolt.DB, o Options) *Store {
-	s := &Store{disk: newDiskStore(path, db), log: o.Log, compress: o.Compress, forceGC: o.ForceGC, noSync: o.noSync}
+	s := &Store{disk: newDiskStore(path, db), log: o.Log, compress: o.Compress, keepStamps: o.KeepStamps, forceGC: o.ForceGC, noSync: o.noSync}
 	s.disk.wrote, s.disk.mapping = o.Wrote, o.mapping()
 	if o.slice > 0 {
 		s.disk.slice = o.slice
@@ -333,7 +337,7 @@ func putIdentity(tx *bbolt.Tx, uid [16]byte, version byte) error {
 // openIdentity verifies the stored identity v, and returns its content.
 func openIdentity(v []byte) ([]byte, error) {
 	c, err := identitySeal.open(keyIdentity, v)
-	if errors.Is(err, errVersion) && v[0] == compressedVersion {
+	if errors.Is(err, errVersion) && v[0] > version && v[0] <= newestVersion {
 		return v[overhead:], nil
 	}
 	return c, err
@@ -403,7 +407,7 @@ func (ds *diskStore) identify(tx *bbolt.Tx) error {
 
 // newer returns the error for a file whose identity has an unknown version.
 func (ds *diskStore) newer(identity []byte) error {
-	return fmt.Errorf("%s: its layout is of version %d, this program knows version %d: %w", ds.path, identity[0], compressedVersion, ErrFormat)
+	return fmt.Errorf("%s: its layout is of version %d, this program knows version %d: %w", ds.path, identity[0], newestVersion, ErrFormat)
 }
 
 func (s *Store) loadPages(tx *bbolt.Tx) error {

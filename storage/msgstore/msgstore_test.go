@@ -24,8 +24,9 @@ func TestStore(t *testing.T) {
 			// Alternate between stores that load their subjects on opening and on demand.
 			return Open(dir, Options{
 				noSync: true, lazy: opened.Add(1)%2 == 0, slice: []int{0, 100}[opened.Load()/2%2],
-				Compress:  []func() bool{nil, nil, nil, always, mostly()}[opened.Load()%5],
-				Inherited: true, Strict: opened.Load()%3 > 0, Damaged: func(err error) { t.Errorf("an intact store reports %v", err) },
+				Compress:   []func() bool{nil, nil, nil, always, mostly()}[opened.Load()%5],
+				KeepStamps: []func() bool{nil, always, mostly()}[opened.Load()/3%3],
+				Inherited:  true, Strict: opened.Load()%3 > 0, Damaged: func(err error) { t.Errorf("an intact store reports %v", err) },
 			})
 		},
 		Dir:     func() string { return filepath.Join(root, strconv.FormatInt(n.Add(1), 10)) },

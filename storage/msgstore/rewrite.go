@@ -128,7 +128,7 @@ func (w *rewriter) putChunk(base, last uint64, v []byte) error {
 	}
 	w.size += 8 + len(v)
 	w.total += int64(8 + len(v))
-	if err := w.ds.putChunk(b, base, v); err != nil || len(v) < tailBytes {
+	if err := w.ds.putChunk(b, base, v, w.chunks.stamped); err != nil || len(v) < tailBytes {
 		return err
 	}
 	return w.tail.put(b, w.ds.msgs, last+1)

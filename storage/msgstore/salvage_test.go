@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/storetest"
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
 	"petiole/storage/internal/memtable"
@@ -41,7 +42,10 @@ type sample struct {
 const sampleSubjects = 40
 
 // sampleMessage returns the deterministic message for a sequence.
-func sampleMessage(seq uint64) storage.Message {
+func sampleMessage(seq uint64) storage.Message { return storetest.Text(storedSample(seq)) }
+
+// storedSample is like sampleMessage, but stamps every third.
+func storedSample(seq uint64) storage.Message {
 	r := rand.New(rand.NewPCG(seq, 7))
 	m := storage.Message{Seq: seq, Time: int64(seq) * 1e6, Subject: fmt.Sprintf("s.%d", r.IntN(sampleSubjects))}
 	n := 20 + r.IntN(200)
@@ -54,6 +58,9 @@ func sampleMessage(seq uint64) storage.Message {
 	m.Data = bytes.Repeat(fmt.Appendf(nil, "<%d>", seq), n/3+1)[:n]
 	if seq%5 == 0 {
 		m.Header = fmt.Appendf(nil, "NATS/1.0\r\nSeq: %d\r\n\r\n", seq)
+	}
+	if seq%3 == 0 {
+		return storetest.Stamp(m)
 	}
 	return m
 }
@@ -100,7 +107,7 @@ func (p *sample) grow(t fataler, s *Store, n uint64, checkpoints bool) (lsn stor
 		seq := s.State().Last + 1
 		lsn++
 		m := sampleMessage(seq)
-		if _, err := s.Append(m); err != nil {
+		if _, err := s.Append(storedSample(seq)); err != nil {
 			t.Fatalf("%v", err)
 		}
 		p.msgs[seq] = m
@@ -158,7 +165,7 @@ func fastDir(t testing.TB) string {
 
 func (p *sample) open(t fataler, dir string) *Store {
 	t.Helper()
-	s, err := Open(dir, Options{Log: quiet(), noSync: true})
+	s, err := Open(dir, Options{Log: quiet(), noSync: true, KeepStamps: always})
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}

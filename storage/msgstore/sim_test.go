@@ -14,7 +14,7 @@ func TestCrashes(t *testing.T) {
 	n := 0
 	storetest.Crashes(t, 60, func(dir string, oldest storage.LSN) (storage.Store, error) {
 		n++
-		o := Options{WALOldest: oldest, Inherited: true, Log: slog.New(slog.DiscardHandler)}
+		o := Options{WALOldest: oldest, Inherited: true, KeepStamps: mostly(), Log: slog.New(slog.DiscardHandler)}
 		if n%3 > 0 {
 			// Use as many separate transactions as possible.
 			o.slice, o.lazy = 300, true

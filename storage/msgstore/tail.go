@@ -112,16 +112,16 @@ func (w *writer) addLarge(b *bbolt.Bucket, size int) error {
 	v := appendLone(w.mem.take(chunkHeader+chunkEntry+size), w.ds.msgs, base, &w.m)
 	if w.compress {
 		z := compressor{ds: w.ds}
-		if short := z.compress(base, []rawRecord{{base, w.m.Seq, v[chunkHeader+chunkEntry:]}}); short != nil {
+		if short := z.compress(base, []rawRecord{{base: base, seq: w.m.Seq, rec: v[chunkHeader+chunkEntry:], fresh: true}}); short != nil {
 			v = short
 		}
 	}
 	w.bytes += len(v)
-	if err := w.ds.putChunk(b, base, v); err != nil {
+	if err := w.ds.putChunk(b, base, v, w.stamps); err != nil {
 		return err
 	}
 	next := w.m.Seq + 1
-	w.more = w.cur.Next(&w.m)
+	w.next()
 	if len(v) < tailBytes {
 		return nil
 	}

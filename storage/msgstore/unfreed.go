@@ -38,7 +38,7 @@ func (s *Store) estimateUnfreed(w *Waste, st storage.State) {
 		if k, _ := c.Prev(); k == nil && !hasSparse(tx) {
 			return nil
 		}
-		if hasCompressed(tx) {
+		if formsOf(tx) != 0 {
 			w.Stored = min(w.Stored, int64(float64(w.Live)*ds.sampleRatio(c, live)))
 			w.estimate(st, s.compacted.Load())
 		}
@@ -59,7 +59,7 @@ func (ds *diskStore) sampleRatio(c *bbolt.Cursor, live *liveness) float64 {
 		k, v := seekChunk(c, seq)
 		if ck, err := parseChunk(ds.msgs, k, v); err == nil && ck.n > 0 {
 			stored += float64(len(v)) / float64(ck.n)
-			plain += float64(ck.size()) / float64(ck.n)
+			plain += float64(ck.textSize()) / float64(ck.n)
 		}
 	}
 	return stored / plain

@@ -10,7 +10,7 @@ import (
 // for each new command of the meta group or of streams. It must also be raised when an existing
 // command gets a new rule, such as a different way to place replicas. See "Versions" in the README
 // of package cluster.
-const Version = 9
+const Version = 10
 
 // Command is one change of the state. It is logged as JSON.
 type Command struct {

@@ -4,15 +4,16 @@ import (
 	"strings"
 
 	"petiole/internal/nats/wire"
+	"petiole/storage/stamp"
 )
 
 // Headers that record which edge and stream a message came from. The hub adds them if the export
 // asks for them.
 const (
-	HeaderEdge     = "Petiole-Edge"     // name of the edge
-	HeaderStream   = "Petiole-Stream"   // name of the edge's stream
-	HeaderSequence = "Petiole-Sequence" // sequence in the edge's stream
-	HeaderTime     = "Petiole-Time"     // when the edge stored the message, RFC 3339
+	HeaderEdge     = stamp.HeaderEdge
+	HeaderStream   = stamp.HeaderStream
+	HeaderSequence = stamp.HeaderSequence
+	HeaderTime     = stamp.HeaderTime
 )
 
 // HeaderSite names the site through which a message has come from an edge. [HeaderEdge] then has both names, but

@@ -2,10 +2,10 @@ package command
 
 import (
 	"bytes"
-	"strconv"
-	"time"
 
 	"petiole/internal/nats/wire"
+	"petiole/storage"
+	"petiole/storage/stamp"
 )
 
 // Annotator annotates the messages of one batch. It formats what they have in common only once.
@@ -13,9 +13,10 @@ type Annotator struct {
 	*Annotation
 
 	sent, stored string // the previous message's subject, without and with the prefix
-	second       int64  // of the previous message's time
-	clock        string // that second as text, without a zone
-	slab         []byte // unused memory for header blocks
+	clock        stamp.Clock
+	stamper      *stamp.Stamper // nil until Stamp needs it
+	own          []byte         // Stamp's buffer
+	slab         []byte         // unused memory for header blocks
 	head         nestedHead
 }
 
@@ -62,16 +63,40 @@ const maxSlab = 8 << 10
 // Apply returns the annotated message. Up to share header blocks, from this one on, may share an allocation.
 // Each of them then keeps the others in memory.
 func (a *Annotator) Apply(m *IngestMsg, share int) IngestMsg {
-	if m.Subject != a.sent || a.stored == "" {
-		a.sent, a.stored = m.Subject, a.subject(m.Subject)
-	}
 	out := *m
-	out.Subject = a.stored
+	out.Subject = a.prefixed(m.Subject)
 	var block [384]byte
 	if header := a.appendHeader(block[:0], m); len(header) > 0 {
 		out.Header = a.keep(header, share)
 	}
 	return out
+}
+
+// Stamp is like Apply for an annotation with an edge and without a site. It sets the subject of dst, whose time
+// is final, and gives it a stamp in place of the text. It reports false if the message needs Apply.
+func (a *Annotator) Stamp(dst *storage.Message, m *IngestMsg, share int) bool {
+	var lines []byte
+	if len(m.Header) > 0 {
+		a.own = wire.WithoutHeaders(a.own[:0], m.Header, IsOriginHeader)
+		var plain bool
+		if lines, plain = bytes.CutPrefix(reopen(a.own), []byte(stamp.FirstLine)); !plain && len(a.own) > 0 {
+			return false
+		}
+	}
+	if a.stamper == nil {
+		a.stamper = stamp.NewStamper(a.Edge, a.Stream)
+	}
+	dst.Subject = a.prefixed(m.Subject)
+	a.stamper.Stamp(dst, lines, m.Seq, m.Time, share)
+	return true
+}
+
+// prefixed returns the subject with the prefix.
+func (a *Annotator) prefixed(subject string) string {
+	if subject != a.sent || a.stored == "" {
+		a.sent, a.stored = subject, a.subject(subject)
+	}
+	return a.stored
 }
 
 // appendHeader appends the message's new header block, or nothing if it keeps its own.
@@ -91,30 +116,11 @@ func (a *Annotator) appendHeader(dst []byte, m *IngestMsg) []byte {
 	if len(dst) == 0 {
 		dst = wire.AppendHeader(dst)
 	}
-	dst = append(append(reopen(dst), HeaderEdge+": "...), a.Edge...)
-	dst = append(append(dst, "\r\n"+HeaderStream+": "...), a.Stream...)
-	dst = strconv.AppendUint(append(dst, "\r\n"+HeaderSequence+": "...), m.Seq, 10)
-	dst = a.appendTime(append(dst, "\r\n"+HeaderTime+": "...), time.Unix(0, m.Time))
-	return append(dst, "\r\n\r\n"...)
+	return stamp.AppendOrigin(reopen(dst), &a.clock, a.Edge, a.Stream, m.Seq, m.Time)
 }
 
 // reopen removes the empty line that ends a header block.
 func reopen(header []byte) []byte { return bytes.TrimSuffix(header, []byte("\r\n")) }
-
-// appendTime appends t in UTC, as [time.RFC3339Nano] does.
-func (a *Annotator) appendTime(dst []byte, t time.Time) []byte {
-	if t.Unix() != a.second || a.clock == "" {
-		var text [len(time.RFC3339)]byte
-		a.second, a.clock = t.Unix(), string(bytes.TrimSuffix(t.UTC().AppendFormat(text[:0], time.RFC3339), []byte("Z")))
-	}
-	dst = append(dst, a.clock...)
-	if ns := t.Nanosecond(); ns != 0 {
-		point := len(dst)
-		dst = bytes.TrimRight(strconv.AppendInt(dst, 1e9+int64(ns), 10), "0")
-		dst[point] = '.' // in place of the 1 that has kept the leading zeros
-	}
-	return append(dst, 'Z')
-}
 
 // keep copies a header block to the heap.
 func (a *Annotator) keep(header []byte, share int) []byte {
@@ -129,11 +135,9 @@ func (a *Annotator) keep(header []byte, share int) []byte {
 
 // Growth returns by how many bytes the annotation lengthens a message, at most.
 func (a *Annotation) Growth() int {
-	const fixed = len("NATS/1.0\r\n\r\n"+HeaderEdge+HeaderStream+HeaderSequence+HeaderTime) + 4*len(": \r\n") +
-		len("18446744073709551615") + len("2006-01-02T15:04:05.999999999Z")
 	n := len(a.Prefix) + len(".")
 	if a.Edge != "" {
-		n += fixed + len(a.Edge) + len(a.Stream)
+		n += stamp.MaxGrowth + len(a.Edge) + len(a.Stream)
 	}
 	return n
 }

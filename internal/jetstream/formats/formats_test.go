@@ -37,7 +37,7 @@ var releasedVersions = strings.Fields(`
 	msgstore.compressedVersion=3`)
 
 // newVersions gives the store format of each version of stored state that is newer than released.
-var newVersions = map[string]int{}
+var newVersions = map[string]int{"msgstore.newestVersion=5": metadb.Stamps}
 
 const remedy = "give it a new store format, and write it only if Limit.Allows that: the fallback of a trial cannot read it"
 

@@ -61,7 +61,7 @@ func TestCounterShares(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	apply(t, m, pub(1, "a", "", HeaderIncr, "100"))
-	if _, err := m.ingestMsg(&command.Ingest{Edge: "e"}, &command.IngestMsg{Subject: "a", Header: header(HeaderIncr, "1"), Data: []byte(`{"val":"3"}`)}, new(command.IngestMsg), nil, new(Result)); err != nil {
+	if _, err := ingestOne(m, &command.IngestMsg{Subject: "a", Header: header(HeaderIncr, "1"), Data: []byte(`{"val":"3"}`)}); err != nil {
 		t.Fatal(err)
 	}
 	for i, want := range []string{

@@ -72,20 +72,23 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			next.History = append(next.History, pos.History[max(0, len(pos.History)-command.HistorySize+1):]...)
 		}
 	}
-	annotates := c.Annotation != command.Annotation{}
+	annotates, stamps := c.Annotation != command.Annotation{}, m.stamps(&c.Annotation)
 	annotator := command.Annotator{Annotation: &c.Annotation}
 	repeats := m.newRepeatFilter(c, key, pos)
 	for i := range c.Msgs {
-		msg := &c.Msgs[i]
-		if annotates {
-			share := len(c.Msgs) - i
-			if m.cfg.Storage == api.MemoryStorage { // it may keep one message long after the others
-				share = 1
-			}
-			msg = new(annotator.Apply(msg, share))
+		sent, share := &c.Msgs[i], len(c.Msgs)-i
+		if m.cfg.Storage == api.MemoryStorage { // it may keep one message long after the others
+			share = 1
+		}
+		var p prepared // a literal would be built elsewhere, and then copied
+		p.msg.Time = max(c.Arrival.Timestamp(sent.Time), m.lastTime)
+		p.msg.Subject, p.msg.Header, p.msg.Data = sent.Subject, sent.Header, sent.Data
+		if stamped := stamps && annotator.Stamp(&p.msg, sent, share); annotates && !stamped {
+			in := annotator.Apply(sent, share)
+			p.msg.Subject, p.msg.Header = in.Subject, in.Header
 			repeats.next(annotator.Alike())
 		}
-		stored, err := m.ingestMsg(c, msg, &c.Msgs[i], repeats, r)
+		stored, err := m.ingestMsg(c, &p, sent, repeats, r)
 		if err != nil {
 			return err
 		}
@@ -132,19 +135,23 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	return nil
 }
 
+// stamps reports whether the messages' origins may be stamps, because no setting reads or changes their headers.
+func (m *Machine) stamps(k *command.Annotation) bool {
+	readsHeaders := m.rewrites() || m.guardsChunks() || m.rollsUp() || m.cfg.AllowMsgTTL || m.cfg.RePublish != nil
+	return k.Edge != "" && k.Site == "" && !readsHeaders && m.cfg.Storage != api.MemoryStorage
+}
+
 // ingestMsg stores one message from an edge, subject to the stream's settings. It returns false if
 // the settings reject the message, and also sets r.Err if the stream is full. sent is the message
 // as the edge sent it, so that the subject prefix and headers that the hub adds never make a
 // message too large. A site's repeat counts as stored.
-func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, repeats *repeatFilter, r *Result) (stored bool, err error) {
-	var p prepared // a literal would be built elsewhere, and then copied
-	p.msg.Time = max(c.Arrival.Timestamp(in.Time), m.lastTime)
-	p.msg.Subject, p.msg.Header, p.msg.Data = in.Subject, in.Header, in.Data
+func (m *Machine) ingestMsg(c *command.Ingest, p *prepared, sent *command.IngestMsg, repeats *repeatFilter, r *Result) (stored bool, err error) {
+	unmapped, header := p.msg.Subject, p.msg.Header
 	if !m.firstRules() {
 		if m.cfg.MaxMsgSize >= 0 && c.Annotation.OwnSize(sent) > int(m.cfg.MaxMsgSize) {
 			return false, nil
 		}
-		p.msg.Subject = m.cfg.RebaseSubject(m.mapped(in.Subject, in.Time, 1))
+		p.msg.Subject = m.cfg.RebaseSubject(m.mapped(unmapped, sent.Time, 1))
 		if p.msg.Subject == "" || len(p.msg.Subject) > storage.MaxSubject {
 			return false, nil
 		}
@@ -154,17 +161,17 @@ func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, repe
 		if m.cfg.Retention == api.InterestPolicy && m.rules >= RulesFourth && !m.holds.wanted(m.store.State().Last+1, p.msg.Subject) {
 			return false, nil // no consumer wants it, so it must not count as stored
 		}
-		if m.rollsUp() && rollsUp(in.Header) {
+		if m.rollsUp() && rollsUp(p.msg.Header) {
 			p.h.rollup = "sub"
 		}
 		if m.cfg.AllowMsgSchedules {
 			markCopied(&p.msg, c.Edge)
 		} else if m.cfg.AllowMsgCounter {
-			if counted, err := m.addShare(&p.msg, c.Edge, in.Subject); !counted {
+			if counted, err := m.addShare(&p.msg, c.Edge, unmapped); !counted {
 				return false, err
 			}
 		}
-		if repeat, err := m.markChunk(&p.msg, in.Seq); err != nil {
+		if repeat, err := m.markChunk(&p.msg, sent.Seq); err != nil {
 			return false, err
 		} else if repeat { // it counts as stored, so it must use a sequence
 			return true, m.skipThrough(m.store.State().Last + 1)
@@ -178,10 +185,10 @@ func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, repe
 		}
 	}
 	if m.cfg.AllowMsgTTL {
-		p.ttl = headerTTL(in.Header)
+		p.ttl = headerTTL(header)
 	}
 	prev := m.lastSeq(p.msg.Subject)
-	if err := m.rollUp(&p); err != nil {
+	if err := m.rollUp(p); err != nil {
 		return false, err
 	}
 	if err := m.trimChunks(&p.msg); err != nil {
@@ -196,7 +203,7 @@ func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, repe
 	if r.Seq == 0 {
 		r.Seq = p.msg.Seq
 	}
-	return true, m.settle(&p, prev, r)
+	return true, m.settle(p, prev, r)
 }
 
 // Need describes the space that a message from an edge requires.

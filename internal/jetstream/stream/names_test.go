@@ -85,7 +85,7 @@ func TestMirrorFollowsRollupOfAPattern(t *testing.T) {
 	}
 	exported := func(m *Machine) {
 		in := command.IngestMsg{Subject: "a.*", Header: header(HeaderRollup, "sub", wire.HeaderRolledUp, "2")}
-		if _, err := m.ingestMsg(&command.Ingest{Edge: "e"}, &in, new(command.IngestMsg), nil, new(Result)); err != nil {
+		if _, err := ingestOne(m, &in); err != nil {
 			t.Fatal(err)
 		}
 	}

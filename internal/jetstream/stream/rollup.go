@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/nats/wire"
 	"petiole/storage"
+	"petiole/storage/stamp"
 )
 
 // checkPatternRollup decides whether a publisher's rollup removes the messages of all subjects that
@@ -47,6 +48,9 @@ func isRelayed(hdr []byte) bool {
 
 // unmarkRollup removes [wire.HeaderRolledUp]. Only the stream's own mark may reach its mirrors.
 func unmarkRollup(msg *storage.Message) {
+	if msg.Stamped {
+		new(stamp.Expander).Expand(msg) // cannot fail: the stamp is new
+	}
 	if _, marked := wire.HeaderValue(msg.Header, wire.HeaderRolledUp); marked {
 		msg.Header = wire.WithoutHeader(nil, msg.Header, wire.HeaderRolledUp)
 	}

@@ -109,7 +109,7 @@ func TestSchedulesEnd(t *testing.T) {
 		t.Fatalf("cancelling an ordinary message: %v", r.Refused)
 	}
 	exported := command.IngestMsg{Subject: "exported", Header: header(HeaderSchedule, "@every 1s", headerScheduleTarget, "out")}
-	if stored, err := b.ingestMsg(&command.Ingest{Edge: "e"}, &exported, new(command.IngestMsg), nil, new(Result)); !stored {
+	if stored, err := ingestOne(b.Machine, &exported); !stored {
 		t.Fatal(err)
 	}
 	b.expect(time.Hour, 1)
@@ -128,7 +128,7 @@ func TestEndedCopyDoesNotFireAfterRestore(t *testing.T) {
 		{Subject: "s", Header: header(HeaderSchedule, "@at 2020-01-01T00:00:00Z", headerScheduleTarget, "out")},
 		{Subject: "out", Header: header(HeaderScheduler, "s", HeaderScheduleNext, "purge")},
 	} {
-		if stored, err := b.ingestMsg(&command.Ingest{Edge: "e"}, &in, new(command.IngestMsg), nil, new(Result)); !stored {
+		if stored, err := ingestOne(b.Machine, &in); !stored {
 			t.Fatal(err)
 		}
 	}
@@ -140,7 +140,7 @@ func TestEndedCopyDoesNotFireAfterRestore(t *testing.T) {
 func TestEmptySourceDoesNotHideMark(t *testing.T) {
 	b := newBoard(t, nil)
 	in := command.IngestMsg{Subject: "s", Header: header(HeaderStreamSource, "", HeaderSchedule, "@every 1s", headerScheduleTarget, "out")}
-	if stored, err := b.ingestMsg(&command.Ingest{Edge: "e"}, &in, new(command.IngestMsg), nil, new(Result)); !stored {
+	if stored, err := ingestOne(b.Machine, &in); !stored {
 		t.Fatal(err)
 	}
 	b.restore()

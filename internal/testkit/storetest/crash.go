@@ -214,5 +214,8 @@ func (c *crashing) random() op {
 	if rng.IntN(3) == 0 {
 		m.Header = []byte("NATS/1.0\r\nA: b\r\n\r\n")
 	}
+	if size%3 == 1 {
+		m = Stamp(m)
+	}
 	return op{kind: "append", msg: m}
 }

@@ -85,7 +85,7 @@ func (n *naive) state() storage.State {
 func (n *naive) apply(o op) (uint64, error) {
 	switch o.kind {
 	case "append":
-		m := o.msg
+		m := Text(o.msg)
 		m.Seq = max(m.Seq, n.last+1)
 		n.msgs = append(n.msgs, m)
 		n.last, n.lastTime = m.Seq, m.Time
@@ -389,6 +389,9 @@ func model(t *rapid.T, h Harness) {
 		m := storage.Message{Subject: subject, Time: now, Data: []byte(fmt.Sprintf("payload %d", len(log)))}
 		if len(log)%3 == 0 {
 			m.Header = []byte("NATS/1.0\r\nA: b\r\n\r\n")
+		}
+		if len(log)%4 == 0 {
+			return Stamp(m)
 		}
 		return m
 	}

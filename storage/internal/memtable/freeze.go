@@ -78,6 +78,9 @@ func (f Frozen) Count() int {
 // Bytes returns about the size of those messages.
 func (f Frozen) Bytes() int64 { return f.s.bytes - int64(len(f.s.removed))*removedCost }
 
+// Stamped reports whether some of those messages may be stamped.
+func (f Frozen) Stamped() bool { return f.s.stamped }
+
 // Cursor iterates over the messages that a checkpoint must add to the disk store, in sequence
 // order.
 type Cursor struct {
@@ -88,7 +91,7 @@ type Cursor struct {
 // Cursor returns a cursor positioned before the first message to add.
 func (f Frozen) Cursor() Cursor { return Cursor{s: f.s} }
 
-// Next sets m to the next message, and reports whether there is one.
+// Next sets m to the next message, which may be stamped, and reports whether there is one.
 func (c *Cursor) Next(m *storage.Message) bool {
 	for ; c.i < len(c.s.chunks); c.i, c.j = c.i+1, 0 {
 		r := c.s.chunks[c.i]
@@ -99,7 +102,7 @@ func (c *Cursor) Next(m *storage.Message) bool {
 			j := c.j
 			c.j++
 			if sl := &r.c.slots[j]; sl.subj != nil {
-				m.Seq, m.Time, m.Subject, m.Header, m.Data = r.seq(j), sl.time, sl.subj.name, sl.header, sl.data
+				m.Seq, m.Time, m.Subject, m.Header, m.Data, m.Stamped = r.seq(j), sl.time, sl.subj.name, sl.header, sl.data, sl.stamped
 				return true
 			}
 		}

@@ -241,7 +241,8 @@ func (t *Table) append(m *storage.Message) (uint64, error) {
 	}
 	t.touch(s)
 	sl := t.active.add(seq)
-	sl.subj, sl.time = s, m.Time
+	sl.subj, sl.time, sl.stamped = s, m.Time, m.Stamped
+	t.active.stamped = t.active.stamped || m.Stamped
 	sl.header, sl.data = t.copier.contents(m)
 	if len(sl.header) == 0 {
 		sl.header = nil

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"petiole/storage"
+	"petiole/storage/stamp"
 )
 
 // Sizes of reads from the disk store.
@@ -491,13 +492,14 @@ func (t *Table) readFrom(seq uint64, reuse bool, fn func(storage.Message) bool) 
 			if sl == nil {
 				break
 			}
-			buf = append(buf, sl.message(e))
+			buf = append(buf, sl.stored(e))
 			seq = e + 1
 		}
 		end := t.diskEnd()
 		t.mu.RUnlock()
 		switch {
 		case len(buf) > 0:
+			stamp.Expand(buf)
 			used = max(used, len(buf))
 		case !ok:
 			return nil

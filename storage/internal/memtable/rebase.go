@@ -155,7 +155,7 @@ func (t *Table) overlay(s *set, first, last uint64, lastTime int64) error {
 			t.list = append(t.list, n)
 			t.nextID = max(t.nextID, n.id+1)
 		}
-		if _, err := t.append(new(sl.message(seq))); err != nil {
+		if _, err := t.append(new(sl.stored(seq))); err != nil {
 			return err
 		}
 	}

@@ -5,11 +5,12 @@ import (
 	"sort"
 
 	"petiole/storage"
+	"petiole/storage/stamp"
 )
 
 const (
 	// slotCost is the memory overhead of a message, excluding its contents.
-	slotCost = 64
+	slotCost = 72
 	// subjectCost is the memory, in bytes, that a changed subject takes: its summary, its map entry
 	// and the checkpoint's copies. It counts towards the table's size only while a checkpoint runs,
 	// and only for new subjects or in streams with many subjects. So it limits memory during
@@ -24,18 +25,29 @@ const (
 
 // slot holds one message in memory. subj is nil in an empty slot.
 type slot struct {
-	subj   *subj
-	time   int64
-	header []byte
-	data   []byte
+	subj    *subj
+	time    int64
+	header  []byte
+	data    []byte
+	stamped bool
 }
 
+// stored returns the message, which may be stamped.
+func (s *slot) stored(seq uint64) storage.Message {
+	return storage.Message{Seq: seq, Time: s.time, Subject: s.subj.name, Header: s.header, Data: s.data, Stamped: s.stamped}
+}
+
+// message returns the message for a reader.
 func (s *slot) message(seq uint64) storage.Message {
-	return storage.Message{Seq: seq, Time: s.time, Subject: s.subj.name, Header: s.header, Data: s.data}
+	m := s.stored(seq)
+	if m.Stamped {
+		new(stamp.Expander).Expand(&m) // cannot fail: this process has made the stamp
+	}
+	return m
 }
 
 func (s *slot) size() uint64 {
-	m := storage.Message{Subject: s.subj.name, Header: s.header, Data: s.data}
+	m := s.stored(0)
 	return m.Size()
 }
 
@@ -129,6 +141,7 @@ type set struct {
 	dirty   []*subj
 	pages   map[uint64]*Page // changed bitmaps of deleted sequences, by number; a nil value is a dropped bitmap; the map is nil without a disk store
 	purged  bool             // everything in earlier sets and the disk store was deleted
+	stamped bool             // a message has been stamped
 
 	// Freeze fills in the following fields.
 	lsn    storage.LSN

@@ -330,6 +330,10 @@ func (w *world) ingest(name string, in *command.Ingest) result {
 		if in.Annotation.Prefix != "" {
 			m.Subject = in.Annotation.Prefix + "." + m.Subject
 		}
+		if k := in.Annotation; k.Edge != "" {
+			m.Header = fmt.Appendf(nil, "NATS/1.0\r\nPetiole-Edge: %s\r\nPetiole-Stream: %s\r\nPetiole-Sequence: %d\r\nPetiole-Time: %s\r\n\r\n",
+				k.Edge, k.Stream, m.Seq, time.Unix(0, m.Time).UTC().Format(time.RFC3339Nano))
+		}
 		s.append(storage.Message{Time: max(m.Time, s.lastTime), Subject: m.Subject, Header: m.Header, Data: m.Data})
 		s.enforce()
 	}

@@ -429,6 +429,9 @@ func (s *sim) ingest() {
 	if s.rng.IntN(3) == 0 {
 		in.Annotation.Prefix = "shop"
 	}
+	if in.Through%4 > 0 { // the store gets stamps
+		in.Annotation.Edge, in.Annotation.Stream = name, "PLANT"
+	}
 	s.count++
 	copy(in.Chain[:], fmt.Sprint("chain ", s.count))
 	if in.First == e.through+1 {
