@@ -48,7 +48,7 @@ func (x *export) keepsOrigin(m command.IngestMsg) bool { return x.split(&m).orig
 
 // hasReserved reports whether a message has reserved headers, beside an origin that it keeps.
 func (x *export) hasReserved(m *command.IngestMsg) bool {
-	if x.nests(m) && x.passed.matches(m.Header) {
+	if !mayBeReserved(m.Header) || x.nests(m) && x.passed.matches(m.Header) {
 		return false
 	}
 	h := x.split(m)
