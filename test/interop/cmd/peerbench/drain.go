@@ -82,7 +82,7 @@ func (d *drain) run(ctx context.Context, dir string, edges, rows int) (*drained,
 			return nil, err
 		}
 		defer e.kill()
-		js, err := e.startExporting(ctx)
+		js, err := e.startExporting(ctx, false)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}

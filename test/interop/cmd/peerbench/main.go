@@ -57,6 +57,7 @@ type options struct {
 	edge       string
 	hub        string
 	packaged   bool
+	old        rig.Programs // the predecessor's
 	natsServer string
 	mosquitto  string
 	peers      []string
@@ -102,6 +103,9 @@ func parse(args []string) (options, error) {
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
 	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-*, replay-*, line-* and trickle-* (default: built from this repository)")
 	fs.BoolVar(&o.packaged, "packaged", false, "measure the packages' edge and hub")
+	predecessor := fs.Bool("predecessor", false, "also measure the previous release, and report each figure that is a tenth worse now")
+	fs.StringVar(&o.old.Edge, "old-edge", "", "its edge binary (default: built from this repository's history)")
+	fs.StringVar(&o.old.Hub, "old-hub", "", "its hub binary")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from test/peer)")
 	fs.StringVar(&o.mosquitto, "mosquitto", peerMosquitto, "mosquitto binary, measured with nats-server in the cases mqtt-* and trickle-*")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
@@ -147,6 +151,9 @@ func parse(args []string) (options, error) {
 			return o, fmt.Errorf("-peers: unknown server %q, use %s and %s", p, peerNATS, peerPetiole)
 		}
 	}
+	if *predecessor {
+		o.peers = append(o.peers, peerPredecessor)
+	}
 	return o, nil
 }
 
@@ -176,6 +183,11 @@ func mainErr(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if slices.Contains(o.peers, peerPredecessor) {
+		if err := o.buildPredecessor(ctx, work); err != nil {
+			return err
+		}
+	}
 	rep := report{
 		CSV: o.csv != "",
 		Go:  runtime.Version(), CPUs: runtime.NumCPU(), Count: o.count, Seconds: o.duration.Seconds(),
@@ -203,7 +215,7 @@ func mainErr(ctx context.Context, args []string) error {
 	if err := rep.write(o.jsonPath, os.Stdout); err != nil {
 		return err
 	}
-	missed := 0
+	missed, worse := 0, rep.comparePredecessor(os.Stderr)
 	if o.check && o.jsonPath != "-" {
 		fmt.Println()
 	}
@@ -230,7 +242,7 @@ func mainErr(ctx context.Context, args []string) error {
 	if n := len(rep.Failures); n > 0 {
 		return fmt.Errorf("%d measurements failed, first: %s", n, rep.Failures[0])
 	}
-	if missed > 0 {
+	if missed += worse; missed > 0 {
 		return fmt.Errorf("%d %w", missed, errMissed)
 	}
 	return nil
@@ -265,7 +277,7 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 				return
 			}
 			fmt.Fprintf(os.Stderr, "%s %s %d/%d: ", name, peer, i+1, count)
-			m, err := runOnce(ctx, c, peer, binaries[peer], work, o)
+			m, err := runPeer(ctx, c, peer, binaries, work, o)
 			if err != nil {
 				fmt.Fprintln(os.Stderr, "FAILED:", err)
 				r.Failures = append(r.Failures, fmt.Sprintf("%s on %s: %v", name, peer, err))

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -29,7 +32,9 @@ type replay struct {
 	cluster bool   // the hub has three nodes, and its stream three replicas
 	rows    bool   // the messages are the lines of -csv
 	origin  bool   // Petiole's hub adds a prefix too, as in the guide
-	line    rig.Shape
+	// sales has README's defaults: sales with IDs, an export of subjects with a prefix, and a stream like those that exports make.
+	sales bool
+	line  rig.Shape
 }
 
 var longLine = rig.Shape{Rate: 10_000_000, RTT: 600 * time.Millisecond, Queue: 600 * time.Millisecond}
@@ -44,6 +49,8 @@ func replayBenches() (all []benchCase) {
 		add("-r3", replay{cluster: true})
 		add("-rows", replay{rows: true})
 		add("-origin", replay{rows: true, origin: true})
+		add("-sales", replay{sales: true, origin: true})
+		add("-sales-r3", replay{sales: true, origin: true, cluster: true})
 		add("-long", replay{line: longLine})
 		add("-long-rows", replay{line: longLine, rows: true})
 	}
@@ -52,6 +59,10 @@ func replayBenches() (all []benchCase) {
 
 // backlog returns a function that makes message i.
 func (r *replay) backlog(o *options) (func(i int) []byte, error) {
+	if r.sales {
+		sales, err := readSales(o.csv)
+		return func(i int) []byte { return sales[i%len(sales)] }, err
+	}
 	if !r.rows {
 		random := rand.NewChaCha8([32]byte{}) // both servers compress, so zeros would measure nothing
 		return func(int) []byte {
@@ -68,6 +79,7 @@ func (r *replay) backlog(o *options) (func(i int) []byte, error) {
 type replayHub struct {
 	*rig.Cluster
 	links []linkEnd // of each node
+	sales bool      // see replay
 }
 
 // newReplayHub starts nothing. address returns where a node listens for edges.
@@ -82,7 +94,7 @@ func newReplayHub(r *replay, peer, binary, dir string, o *options, address func(
 	if !r.cluster {
 		c.Nodes = c.Nodes[:1]
 	}
-	h := &replayHub{Cluster: c}
+	h := &replayHub{Cluster: c, sales: r.sales}
 	l, err := newLinkEnd(peer, dir)
 	if err != nil {
 		return nil, err
@@ -136,11 +148,14 @@ func (r *replay) edgeConf(peer, dir, name string, l linkEnd) string {
 		return fmt.Sprintf("jetstream { store_dir: %q, domain: %s }\nleafnodes { remotes: [{ url: \"nats-leaf://%s:%s@%s\", tls { insecure: true } }] }\n",
 			filepath.Join(dir, name, "js"), name, linkUser, linkPassword, l.addr)
 	}
-	annotation := ""
+	annotation, from := "", "stream: BENCH"
+	if r.sales {
+		from = "subjects: [bench.js]"
+	}
 	if r.origin {
 		annotation = ", prefix: " + name
 	}
-	return l.uplink() + fmt.Sprintf("link { carrier: %s }\nexports: [{ stream: BENCH, to: COPY%s }]\n", r.carrier, annotation)
+	return l.uplink() + fmt.Sprintf("link { carrier: %s }\nexports: [{ %s, to: COPY%s }]\n", r.carrier, from, annotation)
 }
 
 // runReplay is like runOnce, but runs a replay case.
@@ -178,12 +193,19 @@ func runReplay(ctx context.Context, r *replay, peer, binary, dir string, o *opti
 	return ms, line.Edge.Do(edge.stop)
 }
 
-// startExporting starts an edge, and stores one message in its stream.
-func (e *env) startExporting(ctx context.Context) (jetstream.JetStream, error) {
+// startExporting starts an edge, and stores one message in its stream. captures says that the export makes that stream.
+func (e *env) startExporting(ctx context.Context, captures bool) (js jetstream.JetStream, err error) {
 	if err := e.start(); err != nil {
 		return nil, err
 	}
-	js, err := e.stream(ctx, jetstream.WithPublishAsyncMaxPending(asyncWindow))
+	window := jetstream.WithPublishAsyncMaxPending(asyncWindow)
+	if !captures {
+		js, err = e.stream(ctx, window)
+	} else if nc, dialErr := e.connect(); dialErr != nil {
+		return nil, dialErr
+	} else {
+		js, err = jetstream.New(nc, window)
+	}
 	if err == nil {
 		_, err = js.Publish(ctx, "bench.js", nil)
 	}
@@ -198,8 +220,14 @@ func (h *replayHub) meet(ctx context.Context, peer string, edges ...string) erro
 	config := jetstream.StreamConfig{Name: "COPY", Replicas: len(h.Nodes)}
 	if peer == peerNATS {
 		for _, name := range edges {
-			config.Sources = append(config.Sources, &jetstream.StreamSource{Name: "BENCH", External: &jetstream.ExternalStream{APIPrefix: "$JS." + name + ".API"}})
+			source := &jetstream.StreamSource{Name: "BENCH", External: &jetstream.ExternalStream{APIPrefix: "$JS." + name + ".API"}}
+			if h.sales {
+				source.SubjectTransforms = []jetstream.SubjectTransformConfig{{Source: ">", Destination: name + ".>"}}
+			}
+			config.Sources = append(config.Sources, source)
 		}
+	} else if h.sales {
+		config.Metadata = map[string]string{"petiole.ingest": "true"}
 	}
 	err := h.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
 		_, err := js.CreateOrUpdateStream(ctx, config)
@@ -228,7 +256,7 @@ func (r *replay) prepare(ctx context.Context, line *rig.Line, hub *replayHub, ed
 	}
 	var js jetstream.JetStream
 	err = line.Edge.Do(func() error {
-		js, err = edge.startExporting(ctx)
+		js, err = edge.startExporting(ctx, r.sales && edge.peer == peerPetiole)
 		return err
 	})
 	if err != nil {
@@ -238,7 +266,8 @@ func (r *replay) prepare(ctx context.Context, line *rig.Line, hub *replayHub, ed
 		return err
 	}
 	for i := range o.backlog {
-		if _, err := js.PublishAsync("bench.js", message(i), jetstream.WithStallWait(rig.Patience)); err != nil {
+		id := when(r.sales, fmt.Sprintf("till1-20270301-%07d", i))
+		if _, err := js.PublishAsync("bench.js", message(i), jetstream.WithStallWait(rig.Patience), jetstream.WithMsgID(id)); err != nil {
 			return fmt.Errorf("fill the edge's stream: %w", err)
 		}
 	}
@@ -292,5 +321,23 @@ func (r *replay) measure(ctx context.Context, line *rig.Line, hub *replayHub, ed
 		bits := float64(have-early) * replaySize * 8
 		ms = append(ms, metric{"payload of the line", "%", "more", 100 * bits / wall.Seconds() / float64(r.line.Rate)})
 	}
-	return ms, errors.Join(err1, err2, err3)
+	disk, err4 := hub.diskUse()
+	return append(ms, metric{"hub's disk", "B/msg", "less", float64(disk) / float64(backlog)}), errors.Join(err1, err2, err3, err4)
+}
+
+// diskUse stops the first node, which completes its files, and returns the disk that those with messages take.
+func (h *replayHub) diskUse() (total int64, _ error) {
+	n := h.Nodes[0]
+	if err := n.Stop(rig.StopTimeout); err != nil {
+		return 0, err
+	}
+	err := filepath.WalkDir(n.Store, func(path string, d fs.DirEntry, err error) error {
+		var st syscall.Stat_t
+		if err == nil && (d.Name() == "msgs.db" || filepath.Ext(path) == ".blk" && strings.Contains(path, "/streams/")) {
+			err = syscall.Stat(path, &st)
+		}
+		total += st.Blocks * 512
+		return err
+	})
+	return total, err
 }
