@@ -29,6 +29,7 @@ rig() {
 	fi
 	build "$name" "./test/faults/$name"
 	[[ $* != *edge-small* ]] || build edge-small -tags small_budgets ./cmd/edge
+	[[ $* != *hub-small* ]] || build hub-small -tags small_budgets ./cmd/hub
 	echo "== $name $*"
 	timeout --kill-after=10 "$limit" "$bin/$name" "$@" </dev/null 2>&1 | tee "$bin/$name.log" || rc=$?
 	echo "== $name: exit $rc after $((SECONDS - t)) s"
@@ -60,6 +61,7 @@ rig sites 600 -cases plant,offline,nodes,variable "${programs[@]}"
 rig regions 400 -cases shops "${programs[@]}"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs -edge "$bin/edge-small" -hub "$bin/hub" # checkpoints often
+rig powercut 150 -cycles 6 -hub-too -edge "$bin/edge" -hub "$bin/hub-small"
 rig cluster 300 -seed 1 -cases catchup "${programs[@]}"
 rig syscalls 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
 rig syscalls 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"

@@ -55,6 +55,7 @@ func TestStoresOfEachReleaseOpenWhole(t *testing.T) {
 			c.checkSixthRules()
 			c.checkMQTT()
 			c.checkLedgers()
+			c.restartHub()
 			c.openCluster()
 		})
 	}
@@ -269,6 +270,16 @@ func (c *thawed) checkLedgers() {
 		}
 		return fmt.Errorf("no ledger has %d stored sales and no loss: %s", c.Sales, out)
 	}))
+}
+
+// restartHub reads the sales from their file, where the new ones have stamps and are compressed.
+func (c *thawed) restartHub() {
+	ctx := c.t.Context()
+	view, err := rig.Look(ctx, c.URL(Hub), Sales)
+	c.must(err)
+	c.must(c.Stop(Hub))
+	c.must(c.Start(ctx, Hub))
+	c.must(view.Check(ctx, c.URL(Hub)))
 }
 
 func (c *thawed) openCluster() {

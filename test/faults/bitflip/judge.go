@@ -54,6 +54,9 @@ func (j *judge) fail(format string, args ...any) {
 
 const maxExamples = 12
 
+// after ends the subject of a message that is published after the damage.
+const after = ".after"
+
 // Timeouts for a busy machine. A passing run never waits for them.
 const (
 	checkTimeout  = 3 * time.Minute  // timeout for checking all streams
@@ -344,7 +347,7 @@ func (j *judge) checkStream(ctx context.Context, js jetstream.JetStream, t *stre
 	for _, c := range slices.Sorted(maps.Keys(t.consumers)) {
 		j.checkConsumer(ctx, s, name, c, t.consumers[c], found)
 	}
-	subject, data := name+".after", []byte(fmt.Sprintf("published after the damage to %s", name))
+	subject, data := name+after, []byte(fmt.Sprintf("published after the damage to %s", name))
 	ack, err := js.Publish(ctx, subject, data)
 	if err != nil {
 		j.fail("%s: publish: %v", name, err)

@@ -7,11 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/storage/stamp"
 	"petiole/test/faults/rig"
 )
 
@@ -93,6 +95,9 @@ func pullAll(ctx context.Context, nc *nats.Conn, stream, consumer string, fn fun
 			meta, err := m.Metadata()
 			if err != nil {
 				return err
+			}
+			if origin := m.Header.Get(stamp.HeaderSequence); m.Subject != stream+after && slices.Contains(arrived, stream) && origin != fmt.Sprint(meta.Sequence.Stream) {
+				return fmt.Errorf("sequence %d has the origin %q", meta.Sequence.Stream, origin)
 			}
 			fn(m, meta.Sequence.Stream)
 		}

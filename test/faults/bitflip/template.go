@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -29,9 +31,16 @@ const (
 	values   = "VALUES"   // a few keys, written over and over
 	work     = "WORK"     // has consumers that have acknowledged half of its messages
 	exported = "EXPORTED" // exported to a hub
+	stamped  = "STAMPED"  // filled by an export, so its messages have stamps
+	squeezed = "SQUEEZED" // likewise, and compressed
 )
 
-var streamNames = []string{packed, large, values, work, exported}
+var (
+	published   = []string{packed, large, values, work, exported}
+	arrived     = []string{stamped, squeezed}
+	streamNames = slices.Concat(published, arrived)
+	sizes       = map[string]int{packed: 4000, large: 24, values: 1500, work: 1200, exported: 2500, stamped: 1500, squeezed: 1500} // in messages
+)
 
 // expected is a message that was acknowledged and not removed.
 type expected struct {
@@ -105,14 +114,22 @@ func makeTemplates(ctx context.Context, dir string, programs rig.Programs, compr
 		return nil, "", err
 	}
 	old := filepath.Join(dir, "older-meta.db")
-	err = errors.Join(createStreams(ctx, site.EdgeURL(), compression, packed), site.Edge.Stop(rig.StopTimeout), copyFile(filepath.Join(site.EdgeStore, "meta.db"), old), site.StartEdge())
+	err = errors.Join(createStreams(ctx, site.EdgeURL(), compression, packed), site.Edge.Stop(rig.StopTimeout), copyFile(filepath.Join(site.EdgeStore, "meta.db"), old))
 	if err != nil {
 		return nil, "", err
 	}
-	streams, err := fill(ctx, site.EdgeURL(), compression)
+	streams, err := exportInto(ctx, site.EdgeStore, filepath.Join(dir, "origin"), programs, compression)
 	if err != nil {
 		return nil, "", err
 	}
+	if err := site.StartEdge(); err != nil {
+		return nil, "", err
+	}
+	own, err := fill(ctx, site.EdgeURL(), compression, published)
+	if err != nil {
+		return nil, "", err
+	}
+	maps.Copy(streams, own)
 	if err := site.WaitHub(ctx, exported, uint64(len(streams[exported].messages))); err != nil {
 		return nil, "", err
 	}
@@ -149,6 +166,29 @@ func makeTemplates(ctx context.Context, dir string, programs rig.Programs, compr
 	return ts, site.HubStore, add("stopped")
 }
 
+// exportInto lets a hub run on the store, and receive the streams that only a hub can write.
+func exportInto(ctx context.Context, store, dir string, programs rig.Programs, compression rig.Compression) (map[string]*streamTemplate, error) {
+	site := &rig.Site{Dir: dir, Programs: programs, HubStore: store}
+	for _, name := range arrived {
+		site.Exports = append(site.Exports, rig.Export{Stream: name, To: name})
+	}
+	defer site.Close()
+	err := errors.Join(os.Mkdir(dir, 0o755), site.Prepare(), site.StartHub(), createStreams(ctx, site.HubURL(), compression, arrived...), site.StartEdge())
+	if err != nil {
+		return nil, err
+	}
+	streams, err := fill(ctx, site.EdgeURL(), compression, arrived)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range arrived {
+		if err := site.WaitHub(ctx, name, streams[name].last); err != nil {
+			return nil, err
+		}
+	}
+	return streams, site.Hub.Stop(rig.StopTimeout)
+}
+
 // idle waits for d, during which edge and hub have nothing to do.
 func idle(ctx context.Context, d time.Duration) error {
 	select {
@@ -162,7 +202,7 @@ func idle(ctx context.Context, d time.Duration) error {
 // configOf is a stream's configuration.
 func configOf(name string, compression rig.Compression) jetstream.StreamConfig {
 	c := jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}, Storage: jetstream.FileStorage, AllowDirect: true}
-	c.Compression = compression.Setting(name == exported || name == values)
+	c.Compression = compression.Setting(name == exported || name == values || name == squeezed)
 	if name == values {
 		c.MaxMsgsPerSubject = 1
 	}
@@ -188,7 +228,7 @@ func createStreams(ctx context.Context, url string, compression rig.Compression,
 }
 
 // fill makes the streams and publishes into them.
-func fill(ctx context.Context, url string, compression rig.Compression) (map[string]*streamTemplate, error) {
+func fill(ctx context.Context, url string, compression rig.Compression, names []string) (map[string]*streamTemplate, error) {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return nil, err
@@ -198,22 +238,21 @@ func fill(ctx context.Context, url string, compression rig.Compression) (map[str
 	if err != nil {
 		return nil, err
 	}
-	if err := createStreams(ctx, url, compression, streamNames...); err != nil {
+	if err := createStreams(ctx, url, compression, names...); err != nil {
 		return nil, err
 	}
-	streams := map[string]*streamTemplate{}
-	for _, name := range streamNames {
+	streams, counts := map[string]*streamTemplate{}, map[string]int{}
+	for _, name := range names {
 		s := &streamTemplate{
 			name: name, messages: map[uint64]*expected{}, removed: map[uint64]bool{}, consumers: map[string]uint64{},
 			config: configOf(name, compression),
 		}
-		streams[name] = s
+		streams[name], counts[name] = s, sizes[name]
 	}
 	r := rand.New(rand.NewPCG(1, 2))
-	counts := map[string]int{packed: 4000, large: 24, values: 1500, work: 1200, exported: 2500}
 	// Interleave the streams, so that every part of the log has records of all.
 	for n := 1; len(counts) > 0; n++ {
-		for _, name := range streamNames {
+		for _, name := range names {
 			times := 1
 			if name == packed {
 				times = 2
@@ -259,7 +298,7 @@ func fill(ctx context.Context, url string, compression rig.Compression) (map[str
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	for _, name := range streamNames {
+	for _, name := range names {
 		st, err := js.Stream(ctx, name)
 		if err != nil {
 			return nil, err
