@@ -26,10 +26,9 @@ func (w *writer) addCompressed(b *bbolt.Bucket) error {
 			}
 			continue
 		}
-		if err := p.add(&w.m); err != nil {
+		if err := w.addPortions(p); err != nil {
 			return err
 		}
-		w.next()
 	}
 	return p.flush()
 }

@@ -171,10 +171,10 @@ func decodeRuns(runs []byte, n int) (table, rest []byte, err error) {
 // codec holds a file's zstd state and the chunks that were read last. All its pointers are weak:
 // the next garbage collection frees whatever is not in use, so an idle stream keeps nothing.
 type codec struct {
-	misses  atomic.Uint32 // attempts in a row on large new messages that have saved too little
-	encoder weakly[zstd.Encoder]
-	decoder weakly[zstd.Decoder]
-	recent  [16]weakly[unpacked] // indexed by a part of the chunk's checksum
+	misses   atomic.Uint32 // attempts in a row on large new messages that have saved too little
+	encoders [maxPackers]weakly[zstd.Encoder]
+	decoder  weakly[zstd.Decoder]
+	recent   [16]weakly[unpacked] // indexed by a part of the chunk's checksum
 }
 
 // unpacked is a chunk with its records, and the stored value that it came from.
@@ -201,14 +201,14 @@ func (w *weakly[T]) store(v *T) {
 	w.p = weak.Make(v)
 }
 
-// encode appends a zstd frame to dst.
-func (c *codec) encode(dst, src []byte) []byte {
-	e := c.encoder.load()
+// encode appends a zstd frame to dst. Calls with the same encoder take turns.
+func (c *codec) encode(encoder int, dst, src []byte) []byte {
+	e := c.encoders[encoder].load()
 	if e == nil {
 		// NewWriter fails only for invalid options.
 		e, _ = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 			zstd.WithEncoderCRC(false), zstd.WithWindowSize(zstdWindow), zstd.WithLowerEncoderMem(true), zstd.WithAllLitEntropyCompression(true))
-		c.encoder.store(e)
+		c.encoders[encoder].store(e)
 	}
 	return e.EncodeAll(src, dst)
 }
@@ -227,6 +227,7 @@ func (c *codec) decode(dst, frame []byte) ([]byte, error) {
 // compressor encodes compressed chunks, and reuses its buffers.
 type compressor struct {
 	ds           *diskStore
+	encoder      int // an index of the codec's
 	content, out []byte
 }
 
@@ -269,7 +270,7 @@ func (z *compressor) attempt(base uint64, rs []rawRecord) []byte {
 		content = z.content
 	}
 	head := len(v)
-	v = z.ds.codec.encode(v, content)
+	v = z.ds.codec.encode(z.encoder, v, content)
 	z.out = v
 	if len(v) > len(content)-len(content)/8 {
 		return nil

@@ -150,7 +150,7 @@ func FuzzCompressedChunk(f *testing.F) {
 	ds := new(diskStore)
 	f.Fuzz(func(t *testing.T, runs, content []byte, n uint8, size uint16) {
 		v := append(make([]byte, compressedHeader), runs...)
-		v = sealCompressed(ds.msgs, ds.codec.encode(v, content), len(v), 1, int(n), int(size))
+		v = sealCompressed(ds.msgs, ds.codec.encode(0, v, content), len(v), 1, int(n), int(size))
 		c, err := ds.openChunk(seqKey(1), v)
 		if err == nil && (!c.ordered() || n > 1 && len(c.recs) > chunkMax) {
 			t.Fatalf("table %x, with %d bytes of records", c.table, len(c.recs))
@@ -158,7 +158,9 @@ func FuzzCompressedChunk(f *testing.F) {
 	})
 }
 
+// This holds for one packer. portion_test.go bounds the room that is left where the portions of several meet.
 func TestCompressionFillsPages(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for batch, n := range map[int]int{1: 600, 70: 7000, 20_000: 20_000} {
 		s := openCompressed(t)
 		sell(t, s, n, batch)
@@ -170,7 +172,7 @@ func TestCompressionFillsPages(t *testing.T) {
 			}
 		}
 		runtime.GC()
-		if c := &s.disk.codec; c.encoder.load() != nil || c.decoder.load() != nil {
+		if c := &s.disk.codec; c.encoders[0].load() != nil || c.decoder.load() != nil {
 			t.Error("an idle store keeps its zstd state")
 		}
 		checkedOnDisk(t, s)

@@ -14,6 +14,7 @@ import (
 	"errors"
 	"iter"
 	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -111,8 +112,9 @@ func (c *Checkpointer) Run() error {
 	}
 }
 
-// atOnce is the number of concurrent checkpoints: one encodes while another waits for the disk.
-const atOnce = 2
+// atOnce returns the number of concurrent checkpoints. Even on one core, one encodes while another waits for the
+// disk. Each holds a transaction in memory.
+func atOnce() int { return min(max(runtime.GOMAXPROCS(0)/2, 2), 8) }
 
 // keepBudget checkpoints the streams with the largest memtables while the total is too large. While
 // the log is too long, it also checkpoints the streams that need the oldest records, even if they
@@ -137,7 +139,7 @@ func (c *Checkpointer) keepBudget() error {
 		size = c.o.Log.Size()
 		long := c.o.Budget.long(size)
 		if long {
-			list = union(c.holders(atOnce), list)
+			list = union(c.holders(atOnce()), list)
 		}
 		if len(list) == 0 {
 			var err error
@@ -185,7 +187,7 @@ func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error)
 func (c *Checkpointer) checkpoint(list []load) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(list))
-	slots := make(chan struct{}, atOnce)
+	slots := make(chan struct{}, atOnce())
 	for i, l := range list {
 		slots <- struct{}{}
 		wg.Go(func() {
