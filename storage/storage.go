@@ -154,7 +154,7 @@ func (f Filter) Name() (string, bool) {
 // machine. Message contents passed to Append may alias a WAL batch, so they must not change
 // afterwards.
 //
-// A Store has a single writer, which calls Append, Skip, Remove, Purge, Trim and Freeze under the
+// A Store has a single writer, which calls Append, AppendAll, Skip, Remove, Purge, Trim and Freeze under the
 // stream's lock. Any goroutine may read at any time.
 type Store interface {
 	// State returns the store's counters and sequence range, in constant time.
@@ -162,6 +162,8 @@ type Store interface {
 	// Append stores m under the next sequence, State().Last+1, and returns the sequence used. If
 	// m.Seq is higher, it uses m.Seq instead, and the skipped sequences hold no message.
 	Append(m Message) (uint64, error)
+	// AppendAll is like Append for each message, but faster. It sets their sequences.
+	AppendAll(msgs []Message) error
 	// Skip uses up the sequences through seq without storing messages under them.
 	Skip(seq uint64) error
 	// Load returns the message at seq, or ErrNotFound.

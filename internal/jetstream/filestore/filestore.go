@@ -281,6 +281,18 @@ func (f *Store) Append(m storage.Message) (uint64, error) {
 	return st.Append(m)
 }
 
+// AppendAll implements storage.Store.
+func (f *Store) AppendAll(msgs []storage.Message) error {
+	var size uint64
+	for i := range msgs {
+		size += msgs[i].Size()
+	}
+	return f.With(func(st Backing) error {
+		f.o.Stored(size)
+		return st.AppendAll(msgs)
+	})
+}
+
 // Skip implements storage.Store.
 func (f *Store) Skip(seq uint64) error {
 	return f.With(func(st Backing) error { return st.Skip(seq) })

@@ -75,7 +75,21 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	annotates, stamps := c.Annotation != command.Annotation{}, m.stamps(&c.Annotation)
 	annotator := command.Annotator{Annotation: &c.Annotation}
 	repeats := m.newRepeatFilter(c, key, pos)
-	for i := range c.Msgs {
+	stored := func(sent *command.IngestMsg) {
+		if sent.Header != nil && c.Arrival.Time != 0 { // records without an arrival replay without marks
+			m.marks.note(key, c.UID, sent)
+		}
+		next.Msgs++
+		next.Updated = m.lastTime
+	}
+	plain, err := m.ingestPlain(c, &annotator, r)
+	if err != nil {
+		return err
+	}
+	for i := range plain {
+		stored(&c.Msgs[i])
+	}
+	for i := plain; i < len(c.Msgs); i++ {
 		sent, share := &c.Msgs[i], len(c.Msgs)-i
 		if m.cfg.Storage == api.MemoryStorage { // it may keep one message long after the others
 			share = 1
@@ -88,7 +102,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			p.msg.Subject, p.msg.Header = in.Subject, in.Header
 			repeats.next(annotator.Alike())
 		}
-		stored, err := m.ingestMsg(c, &p, sent, repeats, r)
+		kept, err := m.ingestMsg(c, &p, sent, repeats, r)
 		if err != nil {
 			return err
 		}
@@ -96,16 +110,12 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			next.Through = c.Msgs[i].Seq - 1
 			break
 		}
-		if !stored {
+		if !kept {
 			r.LeftOut++
 			next.Gaps++
 			continue
 		}
-		if c.Msgs[i].Header != nil && c.Arrival.Time != 0 { // records without an arrival replay without marks
-			m.marks.note(key, c.UID, &c.Msgs[i])
-		}
-		next.Msgs++
-		next.Updated = m.lastTime
+		stored(sent)
 	}
 	repeats.finish()
 	if next.Through < c.First {

@@ -539,18 +539,23 @@ func (m *Machine) append(msg *storage.Message, stored int64, ttl time.Duration) 
 		return fmt.Errorf("storing a message on %q: %w", msg.Subject, err)
 	}
 	msg.Seq = seq
+	m.appended(msg, stored, ttl)
+	return nil
+}
+
+// appended notes a message that the store has taken.
+func (m *Machine) appended(msg *storage.Message, stored int64, ttl time.Duration) {
 	m.holds.take(msg.Subject)
 	m.lastTime = msg.Time
 	if m.ages.now == 0 {
 		stored = msg.Time
 	}
-	m.ages.add(seq, msg.Time, stored, late(m.cfg.MaxAge))
+	m.ages.add(msg.Seq, msg.Time, stored, late(m.cfg.MaxAge))
 	if ttl != 0 {
 		m.addTTL(msg, stored, ttl)
 		m.pruneTTLs()
 	}
 	if m.obs != nil {
-		m.obs.Appended(seq, msg.Subject)
+		m.obs.Appended(msg.Seq, msg.Subject)
 	}
-	return nil
 }

@@ -26,8 +26,11 @@ func (c *copier) contents(m *storage.Message) (header, data []byte) {
 		*c = copier{second: second}
 	}
 	c.bytes += m.Size()
-	if c.bytes > copiedPerSecond {
+	switch {
+	case c.bytes > copiedPerSecond:
 		return m.Header, m.Data
+	case m.Stamped: // a stamp lies in no buffer of the log
+		return m.Header, bytes.Clone(m.Data)
 	}
 	return bytes.Clone(m.Header), bytes.Clone(m.Data)
 }

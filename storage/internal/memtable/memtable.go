@@ -217,27 +217,58 @@ func (t *Table) Append(m storage.Message) (uint64, error) {
 	if err := t.writable(); err != nil {
 		return 0, err
 	}
-	if len(m.Subject) == 0 || len(m.Subject) > storage.MaxSubject {
-		return 0, fmt.Errorf("store message: the subject has %d bytes, but must have 1 to %d", len(m.Subject), storage.MaxSubject)
-	}
 	return t.append(&m)
 }
 
+// AppendAll stores the messages; see storage.Store.
+func (t *Table) AppendAll(msgs []storage.Message) (err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.writable(); err != nil {
+		return err
+	}
+	var s *subj
+	for i := range msgs {
+		m := &msgs[i]
+		if s == nil || m.Subject != s.name {
+			if s, err = t.subjectOf(m); err != nil {
+				return err
+			}
+		}
+		m.Seq = t.appendTo(s, m)
+	}
+	return nil
+}
+
 func (t *Table) append(m *storage.Message) (uint64, error) {
-	s, err := t.lookup(m.Subject)
+	s, err := t.subjectOf(m)
 	if err != nil {
 		return 0, err
 	}
-	seq := t.last + 1
-	if m.Seq > seq {
-		t.skip(m.Seq - 1)
-		seq = m.Seq
+	return t.appendTo(s, m), nil
+}
+
+// subjectOf returns the subject of a new message, and adds it if it is new.
+func (t *Table) subjectOf(m *storage.Message) (*subj, error) {
+	if len(m.Subject) == 0 || len(m.Subject) > storage.MaxSubject {
+		return nil, fmt.Errorf("store message: the subject has %d bytes, but must have 1 to %d", len(m.Subject), storage.MaxSubject)
 	}
-	if s == nil {
+	s, err := t.lookup(m.Subject)
+	if s == nil && err == nil {
 		s = &subj{name: strings.Clone(m.Subject), id: t.nextID, recent: make([]uint64, 0, 2)}
 		t.nextID++
 		t.subjects[s.name] = s
 		t.list = append(t.list, s)
+	}
+	return s, err
+}
+
+// appendTo stores m, whose subject is s, and returns its sequence.
+func (t *Table) appendTo(s *subj, m *storage.Message) uint64 {
+	seq := t.last + 1
+	if m.Seq > seq {
+		t.skip(m.Seq - 1)
+		seq = m.Seq
 	}
 	t.touch(s)
 	sl := t.active.add(seq)
@@ -269,7 +300,7 @@ func (t *Table) append(m *storage.Message) (uint64, error) {
 	t.msgs++
 	t.bytes += size
 	t.last, t.lastTime = seq, m.Time
-	return seq, nil
+	return seq
 }
 
 // Skip uses up sequences without storing messages under them; see storage.Store.
