@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"errors"
 	"io"
@@ -55,7 +56,7 @@ func readBody(conn net.Conn, req *http.Request, m *meter, o *Options) ([]byte, *
 	_ = conn.SetReadDeadline(time.Now().Add(o.BodyTimeout))
 	limit := int64(o.MaxPayload) + 1
 	// A large read bypasses the buffer of Input. The last byte is read alone, so that a surplus shows there.
-	body, err := m.readAll(io.MultiReader(io.LimitReader(req.Body, req.ContentLength-1), req.Body), limit)
+	body, err := m.readAll(io.MultiReader(io.LimitReader(req.Body, req.ContentLength-1), req.Body), req.ContentLength, limit)
 	if err == nil && len(body) <= o.MaxPayload && hasSurplus(o.Input) {
 		return nil, refuse(http.StatusBadRequest, "the body is longer than its Content-Length, which counts bytes and not characters")
 	}
@@ -82,7 +83,7 @@ func gunzip(body []byte, m *meter, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return m.readAll(plain, limit)
+	return m.readAll(plain, -1, limit)
 }
 
 // nextRequest matches what may follow a body: the line ends of old clients, and the start of a further request.
@@ -126,9 +127,27 @@ type meter struct {
 
 func (m *meter) charged() int64 { return max(m.read-freeBytes, 0) }
 
-// readAll reads up to limit bytes, or returns [errBusy].
-func (m *meter) readAll(r io.Reader, limit int64) ([]byte, error) {
-	return io.ReadAll(io.LimitReader(meteredReader{r, m}, limit))
+// readAll reads up to limit bytes, or returns [errBusy]. size is their number, or -1 if that is unknown.
+func (m *meter) readAll(r io.Reader, size, limit int64) ([]byte, error) {
+	if size < 0 {
+		return io.ReadAll(io.LimitReader(meteredReader{r, m}, limit))
+	}
+	if err := m.charge(size); err != nil {
+		return nil, err
+	}
+	body := make([]byte, size, size+int64(len(lineEnd)))
+	_, err := io.ReadFull(r, body)
+	return body, err
+}
+
+// charge counts n more bytes, and returns [errBusy] if they exceed the budget.
+func (m *meter) charge(n int64) error {
+	before := m.charged()
+	m.read += n
+	if more := m.charged() - before; more > 0 && m.budget.used.Add(more) > m.limit {
+		return errBusy
+	}
+	return nil
 }
 
 func (m *meter) release() { m.budget.used.Add(-m.charged()) }
@@ -140,10 +159,5 @@ type meteredReader struct {
 
 func (r meteredReader) Read(p []byte) (int, error) {
 	n, err := r.r.Read(p)
-	before := r.m.charged()
-	r.m.read += int64(n)
-	if more := r.m.charged() - before; more > 0 && r.m.budget.used.Add(more) > r.m.limit {
-		return n, errBusy
-	}
-	return n, err
+	return n, cmp.Or(r.m.charge(int64(n)), err)
 }

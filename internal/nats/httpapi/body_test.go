@@ -11,6 +11,11 @@ import (
 )
 
 func TestLargeBodiesShareABudget(t *testing.T) {
+	t.Run("with a length", func(t *testing.T) { testBudget(t, func(size int) int64 { return int64(size) }) })
+	t.Run("in chunks", func(t *testing.T) { testBudget(t, func(int) int64 { return -1 }) })
+}
+
+func testBudget(t *testing.T, declared func(size int) int64) {
 	const limit = 100 << 10
 	var budget Budget
 	var meters []*meter
@@ -24,7 +29,7 @@ func TestLargeBodiesShareABudget(t *testing.T) {
 	} {
 		m := &meter{budget: &budget, limit: limit}
 		meters = append(meters, m)
-		if _, err := m.readAll(strings.NewReader(strings.Repeat("x", c.size)), 1<<20); !errors.Is(err, c.want) {
+		if _, err := m.readAll(strings.NewReader(strings.Repeat("x", c.size)), declared(c.size), 1<<20); !errors.Is(err, c.want) {
 			t.Errorf("%d bytes: got %v, want %v", c.size, err, c.want)
 		}
 	}

@@ -18,7 +18,10 @@ import (
 	"petiole/internal/nats/wire"
 )
 
-const inboxPrefix = "_INBOX."
+const (
+	inboxPrefix = "_INBOX."
+	lineEnd     = "\r\n"
+)
 
 // client is a NATS client for one request. It trusts its server, which runs in the same process.
 type client struct {
@@ -82,7 +85,7 @@ func (c *client) request(call call, body []byte) *response {
 		c.send(fmt.Appendf(nil, "PUB %s %s 0\r\n\r\n", subj, c.inbox))
 	} else {
 		line := fmt.Appendf(nil, "HPUB %s %s %d %d\r\n%s", subj, c.inbox, len(header), len(header)+len(body), header)
-		c.send(line, append(body, "\r\n"...))
+		c.send(line, append(body, lineEnd...))
 	}
 	for {
 		reply, err := c.readMessage()
