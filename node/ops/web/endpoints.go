@@ -194,6 +194,7 @@ func (s *Server) writeDocument(w http.ResponseWriter, code int, body []byte) {
 // writeJSON sends JSON without a CORS header, so pages of other origins cannot read it.
 func writeJSON(w http.ResponseWriter, code int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body))) // chunks would take a further write
 	w.WriteHeader(code)
 	_, _ = w.Write(body) // an error means that the client has gone
 }
