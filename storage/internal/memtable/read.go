@@ -588,16 +588,24 @@ func (t *Table) Subjects(pattern string, fn func(string, storage.SubjectState) b
 		st   storage.SubjectState
 	}
 	var buf [64]entry
+	t.mu.RLock()
+	gen, resident := t.listGen, len(t.list)
+	t.mu.RUnlock()
 	// This method cannot return an error. The next write reports any damage found here.
 	_ = t.each(storage.Filter{Patterns: []string{pattern}}, 0, unlimited, func(subs []*subj) bool {
 		for part := range slices.Chunk(subs, len(buf)) {
 			n := 0
 			t.mu.RLock()
+			moved := t.listGen != gen || len(t.list) != resident // subjects have entered or left the memory meanwhile
 			for _, s := range part {
 				if s.msgs == 0 { // skip a subject without messages: looking up its name below could find a newer subject with that name
 					continue
 				}
-				if now := t.current(s.name, s.sums); now.msgs > 0 {
+				now := s.sums
+				if moved {
+					now = t.current(s.name, now)
+				}
+				if now.msgs > 0 {
 					buf[n] = entry{s.name, now.state()}
 					n++
 				}
