@@ -32,9 +32,9 @@ type replay struct {
 	cluster bool   // the hub has three nodes, and its stream three replicas
 	rows    bool   // the messages are the lines of -csv
 	origin  bool   // Petiole's hub adds a prefix too, as in the guide
-	// sales has README's defaults: sales with IDs, an export of subjects with a prefix, and a stream like those that exports make.
-	sales bool
-	line  rig.Shape
+	sales   bool   // as in README: sales with IDs, and an export of subjects
+	packed  bool   // Petiole's stream is like those that exports make, and so is compressed
+	line    rig.Shape
 }
 
 var longLine = rig.Shape{Rate: 10_000_000, RTT: 600 * time.Millisecond, Queue: 600 * time.Millisecond}
@@ -49,12 +49,12 @@ func replayBenches() (all []benchCase) {
 		add("-r3", replay{cluster: true})
 		add("-rows", replay{rows: true})
 		add("-origin", replay{rows: true, origin: true})
-		add("-sales", replay{sales: true, origin: true})
-		add("-sales-r3", replay{sales: true, origin: true, cluster: true})
+		add("-sales", replay{sales: true, packed: true, origin: true})
+		add("-sales-r3", replay{sales: true, packed: true, origin: true, cluster: true})
 		add("-long", replay{line: longLine})
 		add("-long-rows", replay{line: longLine, rows: true})
 	}
-	return append(all, benchCase{name: caseDrain, most: 1, replay: &replay{carrier: "quic", cluster: true, rows: true}})
+	return append(all, benchCase{name: caseDrain, most: 1, replay: &replay{carrier: "quic", cluster: true, rows: true, packed: true}})
 }
 
 // backlog returns a function that makes message i.
@@ -78,8 +78,8 @@ func (r *replay) backlog(o *options) (func(i int) []byte, error) {
 // replayHub is a hub of one or three nodes.
 type replayHub struct {
 	*rig.Cluster
-	links []linkEnd // of each node
-	sales bool      // see replay
+	links         []linkEnd // of each node
+	sales, packed bool      // see replay
 }
 
 // newReplayHub starts nothing. address returns where a node listens for edges.
@@ -94,7 +94,7 @@ func newReplayHub(r *replay, peer, binary, dir string, o *options, address func(
 	if !r.cluster {
 		c.Nodes = c.Nodes[:1]
 	}
-	h := &replayHub{Cluster: c, sales: r.sales}
+	h := &replayHub{Cluster: c, sales: r.sales, packed: r.packed}
 	l, err := newLinkEnd(peer, dir)
 	if err != nil {
 		return nil, err
@@ -226,7 +226,7 @@ func (h *replayHub) meet(ctx context.Context, peer string, edges ...string) erro
 			}
 			config.Sources = append(config.Sources, source)
 		}
-	} else if h.sales {
+	} else if h.packed {
 		config.Metadata = map[string]string{"petiole.ingest": "true"}
 	}
 	err := h.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
