@@ -1,6 +1,7 @@
 package scenario_test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,6 +19,7 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/hub/periods"
 	"petiole/internal/base/health"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
@@ -63,6 +65,21 @@ func (r *retailer) join(pc *scenario.Machine, shop string, more ...plan.Export) 
 	token, err := r.anyNode().Invite(shop, registry.Rights{Exports: append(more, sales)})
 	r.Must("invite "+shop, err)
 	r.Must("join as "+shop, pc.Join(token))
+}
+
+// rename gives a computer's store another name, as a join could under 0.9. The hub allows that only to a machine
+// that claims the name already.
+func (r *retailer) rename(pc *scenario.Machine, from, to string) {
+	pc.Stop()
+	pc.EditStore(func(dir string) {
+		file := filepath.Join(dir, config.JoinedFile)
+		text, err := os.ReadFile(file)
+		r.Must("read the join", err)
+		r.Must("change the name", os.WriteFile(file, bytes.Replace(text, fmt.Appendf(nil, "name: %q", from), fmt.Appendf(nil, "name: %q", to), 1), 0o600))
+	})
+	pc.Start()
+	time.Sleep(10 * time.Second) // simulated: the hub notes the claim
+	r.join(pc, to)
 }
 
 // open returns the computer of a new shop that has delivered some sales.
@@ -224,12 +241,42 @@ func (r *retailer) wantList(want ...string) {
 	})
 }
 
+// The store is the shop's own, a copy, or that of a computer which the shop has replaced.
+func TestShop_StoreKeepsItsName(t *testing.T) {
+	runRetailers(t, func(r *retailer) {
+		leeds, next := r.open("leeds"), r.Edge("", "next")
+		spare := r.clone(leeds, "spare")
+		york, err := r.anyNode().Invite("york", registry.Rights{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Prefix: "{name}"}}})
+		r.Must("invite", err)
+		refuses := func(pc *scenario.Machine) {
+			if err := pc.Join(york); !strings.Contains(fmt.Sprint(err), `the store of "leeds", but the token is for "york"`) {
+				r.T.Fatalf("%s joins with: %v", pc.Name, err)
+			}
+		}
+		refuses(spare)
+		leeds.Start()
+		refuses(leeds)
+		r.sell(leeds, "leeds")
+		r.wantWell(leeds)
+		token := r.replacement("leeds")
+		time.Sleep(5 * time.Second)
+		leeds.Stop()
+		r.Must("replace", next.Join(token))
+		refuses(leeds)
+
+		r.Must("reset", resetStore(leeds, storagetool.ResetOptions{}))
+		leeds.Start()
+		r.Must("join after the reset", leeds.Join(york))
+		r.sell(leeds, "york")
+		r.wantWell(leeds, next)
+	})
+}
+
 func TestShop_CopyJoinsAsAnother(t *testing.T) {
 	runRetailers(t, func(r *retailer) {
 		leeds := r.open("leeds")
 		ripon := r.clone(leeds, "ripon")
-		ripon.Start()
-		r.join(ripon, "ripon")
+		r.rename(ripon, "leeds", "ripon")
 		r.sell(ripon, "ripon")
 		leeds.Start()
 		r.sell(leeds, "leeds")
@@ -260,8 +307,7 @@ func TestShop_CopyJoinsWhileTheOriginalRuns(t *testing.T) {
 		r.sell(leeds, "leeds")
 		r.wantWell(leeds)
 		r.Cut(leeds, r.hubs...)
-		ripon.Start()
-		r.join(ripon, "ripon")
+		r.rename(ripon, "leeds", "ripon")
 		r.Net.Heal()
 		r.sell(ripon, "ripon")
 		r.sell(leeds, "leeds")
@@ -398,7 +444,7 @@ func TestShop_RestoreAcrossARename(t *testing.T) {
 	runRetailers(t, func(r *retailer) {
 		pc := r.open("ely")
 		restore := r.backUpHubs()
-		r.join(pc, "ely-north")
+		r.rename(pc, "ely", "ely-north")
 		r.sell(pc, "ely-north")
 		r.wantWell(pc)
 		restore()

@@ -163,31 +163,35 @@ func TestReplaceWarnsOfRunTimeAndSessions(t *testing.T) {
 	}
 }
 
-// A shop uses the token of another one, and then gets its name back.
-func TestWrongTokenReportsSkippedJobs(t *testing.T) {
+// A shop gets the filter of another one, and then its own again.
+func TestWrongFilterReportsSkippedJobs(t *testing.T) {
 	scenario.Run(t, 1, func(s *scenario.Site) {
 		center, shop := s.Hubs("", "hub")[0], s.Edge("", "shop")
 		js, err := s.Connect(center).JetStream()
 		s.Must("connect", err)
 		office{js, s}.add(nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.*"}})
-		joinAs := func(name string) {
-			token, err := center.Invite(name, registry.Rights{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}})
-			s.Must("invite", err)
-			s.Must("join", shop.Join(token))
+		jobsOf := func(name string) registry.Rights {
+			return registry.Rights{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}}
+		}
+		token, err := center.Invite("leeds", jobsOf("leeds"))
+		s.Must("invite", err)
+		s.Must("join", shop.Join(token))
+		time.Sleep(time.Minute)
+		filter := func(name string) {
+			s.Must("set the filter", center.Set("leeds", registry.Edit{Entries: jobsOf(name)}))
 			time.Sleep(time.Minute)
 		}
-		joinAs("leeds")
 		till, err := s.Connect(shop).JetStream()
 		s.Must("connect", err)
 		_, err = till.Subscribe("", func(*nats.Msg) {}, nats.BindStream("JOBS"), nats.Durable("till"))
 		s.Must("subscribe", err)
-		joinAs("york")
+		filter("york")
 		for _, subject := range []string{"jobs.leeds", "jobs.york"} {
 			_, err = js.Publish(subject, nil)
 			s.Must("publish", err)
 		}
 		wantAlarms(s, "", center, shop)
-		joinAs("leeds")
+		filter("leeds")
 		wantAlarms(s, "import_skipped", center, shop)
 		s.Must("ack", center.AckEdges("leeds", health.ImportSkipped))
 		wantAlarms(s, "", center, shop)

@@ -44,8 +44,8 @@ variable PETIOLE_JOIN.
 
 The hub is recorded in the edge's store, so pass the same -c or -sd as to the edge. A
 running edge connects at once, and a stopped one at its next start. If the hub's response
-is lost, the same command can be repeated on this machine. At a terminal, an edge that has
-joined warns and waits before it uses a pasted token, because another edge's token renames it.
+is lost, the same command can be repeated on this machine. The hub refuses a token for
+another name than the one under which it knows this store.
 
 The command prints the hub's plan: what crosses the link. The hub may change it later,
 unless you pass --ask. --deny keeps subjects out of every plan. Both are saved in
@@ -177,9 +177,6 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if uplink.Moves(cfg, t) && !choices.NoResend {
 		warnOfResend(cmd, config.Edge, keptText(cmd.Context(), &before))
 	}
-	if before.Uplink != nil {
-		warnOfRejoin(cmd, before.Uplink.Name)
-	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
 	w, err := uplink.JoinHub(ctx, node.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
@@ -190,9 +187,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	old := before.Uplink
 	renamed := old != nil && old.Name != w.Name
 	if renamed {
-		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine was %q and is now %q, also for its waiting messages. To undo that, invite %[1]q again, and join with that token\n", old.Name, w.Name)
-		fmt.Fprintf(cmd.ErrOrStderr(), "edge: back up the hub now: after a restore of an older backup, this edge must join again, and messages may arrive twice. "+
-			"If this disk is a copy and %q still runs with the same key, the hub refuses that machine, and `hub edges` says what to do\n", old.Name)
+		warnOfNewName(cmd, config.Edge, old.Name, w.Name)
 	}
 	if off := time.Since(w.Time); off.Abs() > time.Minute {
 		is := "behind"

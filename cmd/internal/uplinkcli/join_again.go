@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,19 +14,9 @@ import (
 	"petiole/node"
 )
 
-// rejoinPause is the time that a person has to interrupt a second join.
-const rejoinPause = 15 * time.Second
-
-// warnOfRejoin warns a person who has pasted a token at an edge that has joined as name. A token does not
-// say whom it invites until it is used. A question would stop a script that runs in a terminal, so it only waits.
-func warnOfRejoin(cmd *cobra.Command, name string) {
-	if cmd.Flags().NArg() == 0 || !atTerminal() {
-		return
-	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "This machine has already joined as %q. With another edge's token it becomes that edge,\n"+
-		"and sends its waiting messages under that name. A copied disk needs `edge storage reset` first.\n"+
-		"To change nothing, press Ctrl-C within %v.\n", name, rejoinPause)
-	time.Sleep(rejoinPause)
+// warnOfNewName reports a join under another name, which only a hub that does not know the store allows.
+func warnOfNewName(cmd *cobra.Command, p config.Program, former, name string) {
+	fmt.Fprintf(cmd.ErrOrStderr(), "%s: this machine was %q and is now %q, also for its waiting messages\n", p, former, name)
 }
 
 // skipJoin ends `join --if-new` at an edge that has a hub, and names the given choices that are not

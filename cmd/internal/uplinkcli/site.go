@@ -66,7 +66,7 @@ func joinSite(f *cli.Flags, cmd *cobra.Command, q *uplink.JoinRequest) error {
 	warnOfResend(cmd, config.Hub, countText(r.Resent))
 	warnOfRebuilt(cmd, config.Hub, r.Rebuilt)
 	if r.Former != "" && r.Former != r.Name {
-		fmt.Fprintf(cmd.ErrOrStderr(), "hub: this site was %q and is now %q, also for its waiting messages. To undo that, invite %[1]q again, and join with that token\n", r.Former, r.Name)
+		warnOfNewName(cmd, config.Hub, r.Former, r.Name)
 	}
 	out := cmd.OutOrStdout()
 	if r.Link.Connected {

@@ -325,6 +325,9 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 		if why := i.refusal(ok, now); why != "" && !again {
 			return nil, &frame.Error{Code: frame.CodeAuth, Text: why}
 		}
+		if err := s.checkSameName(key, i.Name); err != nil {
+			return nil, err
+		}
 		if again {
 			i.Rights = s.devices.get(i.Name).Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
@@ -344,6 +347,23 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 		return nil, err
 	}
 	return w, nil
+}
+
+// checkSameName refuses a second name for a store, whose messages would be booked to another shop. A machine that
+// claims the name already, and is refused for that, may take it. Otherwise its conflict could not end.
+func (s *state) checkSameName(key, name string) error {
+	holder, known := s.deviceOf(key)
+	_, claims := s.strays[Stray{Code: health.NameConflict, Key: key, Name: name}.id()]
+	if !known || holder.Name == name || claims {
+		return nil
+	}
+	remedy := "stop the edge, and run `edge storage reset`"
+	if holder.Site {
+		remedy = "start it on an empty store_dir"
+	}
+	return &frame.Error{Code: frame.CodeAuth, Text: fmt.Sprintf(
+		"this computer has the store of %q, but the token is for %q. Nothing has changed, and the token is still valid. If this computer is to become %[2]q, first %[3]s",
+		holder.Name, name, remedy)}
 }
 
 // refusal returns the reason why an invitation cannot be used, or "". known is false if there is no

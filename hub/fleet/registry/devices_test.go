@@ -194,9 +194,13 @@ func TestReplace(t *testing.T) {
 	_, err = b.Find("U1")
 	refused(t, err, "another device has taken the place of this one", "store-1")
 
-	// The replaced device joins under another name, and is no longer refused as the old hardware of
-	// store-1.
-	if _, err := b.Join("U1", invited(t, b, "store-2")); err != nil {
+	// The replaced device takes another name only if it claims that already. It is then no longer refused as the
+	// old hardware of store-1.
+	second := invited(t, b, "store-2")
+	_, err = b.Join("U1", second)
+	refused(t, err, `has the store of "store-1"`, "storage reset")
+	claim(t, b, "U1", "store-2")
+	if _, err := b.Join("U1", second); err != nil {
 		t.Fatal(err)
 	}
 	for key, name := range map[string]string{"U1": "store-2", "U2": "store-1"} {
@@ -205,6 +209,7 @@ func TestReplace(t *testing.T) {
 		}
 	}
 	// The same device joins under a third name, which leaves its second name without a device.
+	claim(t, b, "U1", "store-3")
 	if _, err := b.Join("U1", invited(t, b, "store-3")); err != nil {
 		t.Fatal(err)
 	}

@@ -106,6 +106,7 @@ func TestIndexesFollowRandomChanges(t *testing.T) {
 		case choice == 1:
 			err = r.Revoke(name, admin.Caller{}, DeviceSignOff{})
 		default:
+			claim(t, r, key, name)
 			_, err = r.Join(key, made[0].Secret.String())
 		}
 		if err != nil {

@@ -54,9 +54,19 @@ func TestNamesAreEnforcedAfterOneAgreement(t *testing.T) {
 	})
 }
 
+// claim records that a device has been refused for dialing under a name, which it may then take.
+func claim(t *testing.T, r *Registry, key, name string) {
+	t.Helper()
+	m := Stray{Code: health.NameConflict, Key: key, Name: name}
+	if err := r.change(func(s *state, now time.Time) ([]Entry, error) { return s.seeStray(m, now), nil }); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestRenamedDeviceIsNoCopyAtFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := open(t, &memory{entries: []Entry{entry(deviceKey+"york", Device{Name: "york", Key: "U1"}), entry(deviceKey+"ely", Device{Name: "ely", Key: "U2"})}})
+		claim(t, b, "U1", "ely")
 		token, err := b.Replace(Request{Name: "ely", Valid: time.Hour})
 		if err == nil {
 			_, err = b.Join("U1", token.Secret.String())
