@@ -68,15 +68,16 @@ func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.
 		return nil, node.Exit(node.ExitConfig, err)
 	}
 	_, own := cfg.Own()
-	answer, err := link.Join(ctx, link.JoinOptions{
+	way := link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
 		Name: name, Site: s.site, Software: node.Version, Network: via,
 		TCP: &tcp.Transport{Network: via}, Only: own.Transport, Proxy: proxyOf(cmp.Or(given.Proxy, own.Proxy, choices.Proxy), log),
-	})
+	}
+	answer, err := link.Join(ctx, way)
 	if err != nil {
 		return nil, joinError(err)
 	}
-	w := &invite.Welcome{NoResend: given.NoResend && !s.rebuilt(t)}
+	w := &invite.Welcome{NoResend: !s.rebuilt(t) && (given.NoResend || s.formerHubKeeps(ctx, t, way))}
 	file := s.path(config.JoinedFile)
 	err = json.Unmarshal(answer, w)
 	text := w.Config(t)
@@ -105,15 +106,36 @@ func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.
 	return w, nil
 }
 
+// joined returns the hub that the store has joined, or nil.
+func (s joinedStore) joined() *config.Uplink {
+	text, err := s.readFile(config.JoinedFile)
+	if err != nil {
+		return nil
+	}
+	up, _, err := config.Joined(config.JoinedFile, text)
+	if err != nil {
+		return nil
+	}
+	up.NoResend = invite.NoResend(text)
+	return up
+}
+
 // rebuilt reports whether the token is from another hub at an address of the joined one. That has taken its place, and
 // lacks its messages.
 func (s joinedStore) rebuilt(t *invite.Token) bool {
-	text, err := s.readFile(config.JoinedFile)
-	if err != nil || !s.leavesHub(t) {
-		return false
+	up := s.joined()
+	return up != nil && s.leavesHub(t) && slices.ContainsFunc(t.URLs, func(url string) bool { return slices.Contains(up.URLs, url) })
+}
+
+// formerHubKeeps reports whether a join with the token leaves a hub that still runs, and so has the messages that it
+// has acknowledged. A repeated join keeps the first one's finding. way leads to the token's hub.
+func (s joinedStore) formerHubKeeps(ctx context.Context, t *invite.Token, way link.JoinOptions) bool {
+	up := s.joined()
+	if up == nil || !s.leavesHub(t) {
+		return up != nil && up.NoResend
 	}
-	up, _, err := config.Joined(config.JoinedFile, text)
-	return err == nil && slices.ContainsFunc(t.URLs, func(url string) bool { return slices.Contains(up.URLs, url) })
+	way.URLs, way.TLS, way.TCP = up.URLs, auth.ClientTLS{Pinned: strings.Join(s.hubOf(up), " ")}, &tcp.Transport{Network: way.Network}
+	return link.Answers(context.WithoutCancel(ctx), way) // the join may have used up the time
 }
 
 // Moves reports whether a join with the token leaves the former hub its messages, so that the new one may double them.

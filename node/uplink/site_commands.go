@@ -79,8 +79,9 @@ func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any
 	if former := u.node.Config().Uplink; former != nil {
 		r.Former = former.Name
 	}
-	if st := u.linkStatus(); st != nil && !q.Choices.NoResend && u.store().moves(t) {
-		r.Resent = Kept(st)
+	var kept uint64
+	if st := u.linkStatus(); st != nil && u.store().moves(t) {
+		kept = Kept(st)
 	}
 	attempt, cancel := context.WithTimeout(ctx, q.Timeout)
 	defer cancel()
@@ -89,6 +90,9 @@ func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any
 		return nil, err
 	}
 	r.Name, r.Rebuilt = w.Name, q.Choices.NoResend && !w.NoResend
+	if !w.NoResend {
+		r.Resent = kept
+	}
 	if r.Link, err = u.linkSite(ctx); err != nil {
 		return nil, fmt.Errorf("joined, but the link does not start: %w", err)
 	}

@@ -16,7 +16,7 @@ import (
 
 // A copy of a shop's store may become another shop. The hub has no position for the new key, and the new
 // name hides repeats from a sink. So the copy must leave out what the original has delivered. So must an edge that
-// moves to another hub, if both hubs fill the same table. Only its operator knows that.
+// moves to another hub, because both hubs may fill the same table.
 
 // Keys in the StateStore.
 const (
@@ -156,7 +156,7 @@ func (o Owner) TakeOver(sources Sources, states StateStore, log *slog.Logger) er
 	if copied {
 		log.Warn("this store comes from another edge, so exports leave out what that has delivered", "former", former.Name)
 	} else {
-		log.Info("the edge has joined another hub with --no-resend, so exports leave out what the former hub has")
+		log.Info("the edge has joined another hub without a resend, so exports leave out what the former hub has")
 	}
 	return nil
 }

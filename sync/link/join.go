@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nkeys"
@@ -100,12 +102,8 @@ type JoinOptions struct {
 	Proxy *httpproxy.Proxy
 }
 
-// Join registers the device key with a hub, and returns the hub's response. It retries until ctx
-// ends. It gives up earlier with a [*frame.Error] if the hub refuses, or with a [*auth.CertError]
-// if no URL leads to a trusted hub. If the response was lost, Join may be called again with the
-// same secret and device.
-func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
-	welcome := make(chan []byte, 1)
+// newEdge returns an edge without exports.
+func (o *JoinOptions) newEdge() (*Edge, error) {
 	e, err := NewEdge(EdgeOptions{
 		Config: EdgeConfig{
 			URLs:      o.URLs,
@@ -124,20 +122,58 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 		Network:   o.Network,
 		Transport: o.Transport,
 		TCP:       o.TCP,
-		Respond: func(_ context.Context, topic string, data []byte) ([]byte, error) {
-			if topic == topicJoin {
-				select {
-				case welcome <- data:
-				default:
-				}
-			}
-			return nil, nil
-		},
 	})
+	if err == nil {
+		e.proxyGate.least = maxProxyPause // a mistyped password is tried once
+	}
+	return e, err
+}
+
+// Answers reports whether a trusted hub runs at one of the URLs. It only shakes hands, because that hub would take
+// a hello for its edge's return without exports. It waits for as long as one attempt by each transport may take.
+func Answers(ctx context.Context, o JoinOptions) bool {
+	e, err := o.newEdge()
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, e.conf.Timing.quicLead()+2*e.conf.Timing.Attempt)
+	defer cancel()
+	var answered atomic.Bool
+	var wg sync.WaitGroup
+	for _, t := range e.targets {
+		wg.Go(func() {
+			e.try(ctx, t, e.single(), func(d *dialed, err error) {
+				if err == nil {
+					answered.Store(true)
+					d.discard()
+					cancel()
+				}
+			})
+		})
+	}
+	wg.Wait()
+	return answered.Load()
+}
+
+// Join registers the device key with a hub, and returns the hub's response. It retries until ctx
+// ends. It gives up earlier with a [*frame.Error] if the hub refuses, or with a [*auth.CertError]
+// if no URL leads to a trusted hub. If the response was lost, Join may be called again with the
+// same secret and device.
+func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
+	welcome := make(chan []byte, 1)
+	e, err := o.newEdge()
 	if err != nil {
 		return nil, err
 	}
-	e.proxyGate.least = maxProxyPause // a mistyped password is tried once
+	e.respond = func(_ context.Context, topic string, data []byte) ([]byte, error) {
+		if topic == topicJoin {
+			select {
+			case welcome <- data:
+			default:
+			}
+		}
+		return nil, nil
+	}
 	failures := make(chan failure)
 	done := make(chan struct{})
 	e.failed = func(f failure) {

@@ -100,7 +100,7 @@ func (f *joinFlags) addTo(c *cobra.Command, p config.Program) {
 	c.Flags().StringVar(&f.file, "token-file", "", "`file` that holds the token; - is standard input")
 	c.Flags().Var((*input.SubjectsFlag)(&f.choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>' or 'topic hr/#'")
 	c.Flags().BoolVar(&f.ask, "ask", false, fmt.Sprintf(`make later plans wait for "%s plan accept"`, p))
-	c.Flags().BoolVar(&f.choices.NoResend, "no-resend", false, "when moving to another hub, leave out the kept messages that the former hub has")
+	c.Flags().BoolVar(&f.choices.NoResend, "no-resend", false, "leave out the kept messages that a former hub has, even if it does not answer now")
 	c.Flags().StringVar(&f.choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
 	c.Flags().Var((*input.DurationFlag)(&f.patience), "timeout", "how long to try to reach the hub")
 }
@@ -174,14 +174,18 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 		return err
 	}
 	sameHub := !uplink.LeavesHub(cfg, t)
-	if uplink.Moves(cfg, t) && !choices.NoResend {
-		warnOfResend(cmd, config.Edge, keptText(cmd.Context(), &before))
+	kept := ""
+	if uplink.Moves(cfg, t) {
+		kept = keptText(cmd.Context(), &before)
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
 	w, err := uplink.JoinHub(ctx, node.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
+	}
+	if !w.NoResend {
+		warnOfResend(cmd, config.Edge, kept)
 	}
 	warnOfRebuilt(cmd, config.Edge, choices.NoResend && !w.NoResend)
 	old := before.Uplink

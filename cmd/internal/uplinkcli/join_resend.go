@@ -39,8 +39,8 @@ func countText(kept uint64) string {
 // warnOfResend names what another hub gets again. kept is a result of keptText.
 func warnOfResend(cmd *cobra.Command, p config.Program, kept string) {
 	if kept != "" {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: the token is another hub's, which also gets %s that the former hub has. "+
-			"If both hubs fill the same table or stream, these arrive twice. A join with --no-resend leaves them out\n", p, kept)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: the former hub does not answer, so this one also gets %s that it had. "+
+			"If both fill the same table or stream, these arrive twice; --no-resend would have left them out\n", p, kept)
 	}
 }
 

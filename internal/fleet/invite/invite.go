@@ -24,7 +24,7 @@ type Welcome struct {
 	// NameToken is what the hub puts for {name}, if the edge's rights use it.
 	NameToken string `json:"name_token,omitempty"`
 
-	// NoResend is the flag of the edge's join. It is no part of the hub's answer.
+	// NoResend says that the edge leaves out what a former hub has. It is no part of the hub's answer.
 	NoResend bool `json:"-"`
 }
 
@@ -82,7 +82,7 @@ const joinLine = "# Keep this line: the join is "
 // noResendLine records [Welcome.NoResend]. It is a comment too.
 const noResendLine = "# Keep this line: the join leaves out what the former hub has.\n"
 
-// NoResend reports whether the join that has written text had that flag.
+// NoResend reports whether the join that has written text had [Welcome.NoResend].
 func NoResend(text []byte) bool { return strings.Contains(string(text), "\n"+noResendLine) }
 
 // JoinID returns what tells the join that has written text from others, or "".

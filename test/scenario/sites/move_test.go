@@ -92,6 +92,7 @@ func TestOnlyAResendWarnsOfRepeats(t *testing.T) {
 				rights.Exports[0].Keep = "7d"
 				token, err := plant.Invite("gw", rights)
 				w.Must("invite", err)
+				w.Cut(gw, w.office) // one that answers needs no resend
 				w.Must("join", gw.JoinWith(token, config.Choices{NoResend: noResend}))
 				w.sell(gw, 1)
 				quiesce()
