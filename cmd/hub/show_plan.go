@@ -21,6 +21,8 @@ func writePlan(out io.Writer, v *planning.PlanView, st *plan.Status) {
 		state = "pending: the edge gets it when it joins"
 	case st == nil, st.State == plan.Pending && st.Reason == "":
 		state = "pending: the edge has not confirmed it yet"
+	case st.State == plan.Applied && st.Reason != "":
+		state = "applied in part: " + st.Reason
 	case st.State == plan.Applied && len(st.Refused) > 0:
 		state = "applied in part"
 	case st.State == plan.Applied:

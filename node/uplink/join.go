@@ -144,11 +144,14 @@ func Moves(cfg *config.Config, t *invite.Token) bool { return storeOf(cfg, nil).
 func (s joinedStore) moves(t *invite.Token) bool { return s.leavesHub(t) && !s.rebuilt(t) }
 
 // saveJoin saves the joined hub's address and its plan (the settings that the hub gives this edge)
-// in the store. The plan replaces any saved one, even if its timestamp is older.
+// in the store. The plan replaces any saved one, even if its timestamp is older, but inherits its passwords.
 func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local) error {
 	p, _, err := decodePlan(w.Packed())
 	if err != nil { // the plan is too new for this edge: use only the exports
 		p = &plan.Plan{Exports: w.Exports}
+	}
+	if former, _ := s.read(); former != nil && former.Plan != nil && former.Uplink.Name == w.Name { // an unreadable plan has no passwords
+		inheritPasswords(p, former.Plan)
 	}
 	// Remove the previous plan first. Otherwise a crash could leave the old hub's plan together
 	// with the new hub's address.

@@ -176,7 +176,8 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 	st := plan.Status{ID: idOf(data), State: plan.Applied}
 	p, _, err := decodePlan(data)
 	if err == nil && c.Plan != nil {
-		p.Clients = p.Clients.Inherit(c.Plan.Clients).Following(c.ReplacedUsers())
+		st.Reason = inheritPasswords(p, c.Plan)
+		p.Clients = p.Clients.Following(c.ReplacedUsers())
 	}
 	switch {
 	case errors.Is(err, plan.ErrTooNew):
@@ -190,9 +191,7 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 			return p, st
 		}
 	case c.Plan != nil && p.Changed.Before(c.Plan.Changed):
-		st.State, st.Reason = plan.Refused, olderReason(c.Plan, p)
-	case c.Plan != nil && p.Clients.OtherSecret(c.Plan.Clients) != "":
-		st.State, st.Reason = plan.Refused, plan.ReasonOtherSecret(p.Clients.OtherSecret(c.Plan.Clients))
+		st.State, st.Reason = plan.Refused, olderReason(c.Plan, p, st.Reason)
 	case c.Link.Plan != plan.Accept && accepted != st.ID:
 		st.State, st.Reason = plan.Pending, "it waits for `"+health.Program(site)+" plan accept` at the edge"
 	default:
@@ -201,10 +200,21 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 	return nil, st
 }
 
+// inheritPasswords gives p the passwords of the former plan, and returns a [plan.ReasonOtherSecret] if p had others.
+// It then also dates p back. So its ID is not the hub's, which sends it again at each link, and hears that reason.
+func inheritPasswords(p, former *plan.Plan) (reason string) {
+	if name := p.Clients.OtherSecret(former.Clients); name != "" {
+		reason, p.Changed = plan.ReasonOtherSecret(name), p.Changed.Add(-time.Millisecond)
+	}
+	p.Clients = p.Clients.Inherit(former.Clients)
+	return reason
+}
+
 // olderReason says why the edge refuses an older plan. It offers --force only if that ends no password.
-func olderReason(present, older *plan.Plan) string {
-	if name := older.Clients.OtherSecret(present.Clients); name != "" {
-		return plan.ReasonOlder + ", and " + plan.ReasonOtherSecret(name)
+// otherSecret is a [plan.ReasonOtherSecret], or empty.
+func olderReason(present, older *plan.Plan, otherSecret string) string {
+	if otherSecret != "" {
+		return plan.ReasonOlder + ", and " + otherSecret
 	}
 	reason := fmt.Sprintf("%s of %s, as after a restore of the hub; ", plan.ReasonOlder, present.Changed.UTC().Format("2006-01-02 15:04 MST"))
 	if password := logins.Compare("", present.Clients, older.Clients, nil).Removal(); password != "" {
@@ -305,6 +315,9 @@ func (u *Uplink) logPlan(st plan.Status) {
 	switch st.State {
 	case plan.Applied:
 		u.node.Log.Info("the hub's plan is applied", "plan", st.ID)
+		if st.Reason != "" {
+			u.node.Log.Warn("the edge keeps its passwords", "reason", st.Reason)
+		}
 	case plan.Pending:
 		if st.Reason != "" && u.site != nil {
 			u.node.Log.Warn("head office has a new plan: `hub plan` shows it, and `hub plan accept ID` applies it", "plan", st.ID)

@@ -250,7 +250,7 @@ func writeLinkRows(row rowWriter, st *admin.Status) {
 		}
 		if p := st.Plan; p != nil {
 			if p.Reason != "" {
-				row("plan", "the hub's latest one is not applied: %s", p.Reason)
+				row("plan", "the hub's latest one is not applied in full: %s", p.Reason)
 			} else if p.State == plan.Applied && len(p.Refused) > 0 {
 				row("plan", "applied in part")
 			} else {

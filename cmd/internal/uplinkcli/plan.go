@@ -55,6 +55,8 @@ that this edge refuses, and a new plan that waits for "edge plan accept".`),
 			case r.Waiting != nil:
 				writeChanges(out, p, r)
 				fmt.Fprintf(out, "To apply it, run `%s accept %s`.\n", cmd.CommandPath(), r.Latest.ID)
+			case r.Latest.State == plan.Applied && r.Latest.Reason != "":
+				fmt.Fprintf(out, wordsOf(p, "The passwords of the hub's plan are not applied: %s.\n"), r.Latest.Reason)
 			case r.Latest.Reason != "":
 				fmt.Fprintf(out, wordsOf(p, "The hub's latest plan is not applied: %s.\n"), r.Latest.Reason)
 			}

@@ -2,6 +2,7 @@ package logins
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -95,18 +96,14 @@ func (s *Set) WithHashes(edge string, secrets Secrets) *Set {
 	return s.withHashes(func(user, name string) string { return secrets[name].hash(s.shopOf(edge), user) })
 }
 
-// Inherit returns the set with the hashes of former in place of those that it lacks. So a replaced computer, to which
-// the hub sends no hashes, keeps the passwords that it has.
+// Inherit returns the set with the hashes that former has for the same users and names of secrets. A name stands for
+// one secret for ever, so a substitute locks nobody out. A replaced computer, to which the hub sends no hashes, keeps
+// its passwords too.
 func (s *Set) Inherit(former *Set) *Set {
 	if s == nil || former == nil || s.Shop != former.Shop {
 		return s
 	}
-	return s.withHashes(func(user, name string) string {
-		if hash := s.Hash(user, name); hash != "" {
-			return hash
-		}
-		return former.Hash(user, name)
-	})
+	return s.withHashes(func(user, name string) string { return cmp.Or(former.Hash(user, name), s.Hash(user, name)) })
 }
 
 // OtherSecret names a secret from which both sets have a password of one user, but not the same. A secret never

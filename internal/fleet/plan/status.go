@@ -22,7 +22,7 @@ const (
 type Status struct {
 	ID      string    `json:"id"` // the plan's hash
 	State   State     `json:"state"`
-	Reason  string    `json:"reason,omitempty"` // why the edge has not applied the plan; empty if the plan has not reached the edge yet
+	Reason  string    `json:"reason,omitempty"` // why the edge has not applied the plan, or its passwords; empty if the plan has not reached the edge yet
 	Refused []Refusal `json:"refused,omitempty"`
 	Warning string    `json:"warning,omitempty"` // why an applied plan will carry nothing, and the remedy
 	Asks    bool      `json:"asks,omitempty"`    // the next plan will wait for the consent of the edge's owner
@@ -37,15 +37,15 @@ func (s *Status) HasNewer() bool {
 	return s != nil && s.State == Refused && strings.HasPrefix(s.Reason, ReasonOlder)
 }
 
-// ReasonOtherSecret is the reason, or its end, for which an edge refuses a plan that would change the passwords
-// of a secret. The hub recognizes the text, so it must not change.
+// ReasonOtherSecret is the reason, or its end, for which an edge keeps its own passwords of a secret, and not
+// those of the plan. The hub recognizes the text, so it must not change.
 func ReasonOtherSecret(name string) string {
 	return "the hub's secret " + name + " is not the one that gave the edge its passwords; apply the fleet file with that secret's original file, or use a secret with a new name"
 }
 
-// HasOtherSecret reports whether the edge has refused the plan for [ReasonOtherSecret]. s may be nil.
+// HasOtherSecret reports whether the edge gives [ReasonOtherSecret]. s may be nil.
 func (s *Status) HasOtherSecret(name string) bool {
-	return s != nil && s.State == Refused && strings.HasSuffix(s.Reason, ReasonOtherSecret(name))
+	return s != nil && strings.HasSuffix(s.Reason, ReasonOtherSecret(name))
 }
 
 // HashOf returns the [Plan.Hash] of an encoded plan, which need not be valid.

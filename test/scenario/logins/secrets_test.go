@@ -9,6 +9,7 @@ import (
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/internal/nats/access/secret"
+	"petiole/internal/testkit/simdisk"
 	"petiole/test/scenario"
 )
 
@@ -273,6 +274,30 @@ func TestReadmittedShopKeepsAnExportThatMayHaveABacklog(t *testing.T) {
 			c.T.Error("the hub lacks the sale")
 		}
 		c.wantAlarms("plan_skipped")
+	})
+}
+
+func TestRebuiltHubWithANewSecretLocksNobodyOut(t *testing.T) {
+	run(t, func(c *chain) {
+		c.apply(everyShop(till("jan")))
+		shop := c.open("leeds", consent)
+		c.hub.Kill()
+		c.hub.ReplaceDisk(simdisk.Image{})
+		c.hub.Start()
+		c.saveSecret("jan", keyOf("substitute"))
+		c.apply(everyShop(till("jan")))
+		c.join(shop, "leeds")
+		for range 2 {
+			c.wantSale(true, shop, password("jan", "leeds", "till"))
+			c.wantAlarms("plan_unapplied")
+			shop.Stop()
+			shop.Start()
+		}
+
+		c.apply(everyShop(till("jan, feb")))
+		c.wantSale(true, shop, password("feb", "leeds", "till"))
+		c.apply(everyShop(till("feb")), "--force", "--yes")
+		c.wantSale(false, shop, password("jan", "leeds", "till"))
 	})
 }
 

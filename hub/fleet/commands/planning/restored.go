@@ -17,11 +17,7 @@ func (r *review) behindNote(u *registry.Updated) string {
 	if use := r.lostPassword(u); use != "" {
 		return note + applyNewest + ", because its " + use
 	}
-	const repeat = "compare with `edge plan` there and repeat the other lost changes"
-	if u.Clients != nil { // its secrets may be substitutes
-		return note + repeat + ", with the original files of the secrets"
-	}
-	return note + repeat + ", or send this plan with `hub edges set NAME --force`, which ends all that it lacks"
+	return note + "compare with `edge plan` there and repeat the other lost changes, or send this plan with `hub edges set NAME --force`, which ends all that it lacks"
 }
 
 // lostPassword describes a password in use that only an edge's newer plan has, or returns "".
