@@ -15,7 +15,7 @@ var aclPlaces = map[string]string{
 	"deny":      "in the lists `deny` of `publish` and `subscribe`",
 }
 
-// warnPastedACL warns if a planned user's subject is written as in mosquitto's ACL file. typed still has {user}.
+// warnPastedACL warns if a permission's subject is written as in mosquitto's ACL file. typed still has {user}.
 // It reports whether it has warned.
 func (d *decoder) warnPastedACL(v value, typed string) bool {
 	var found []string
@@ -44,6 +44,9 @@ func (d *decoder) warnPastedACL(v value, typed string) bool {
 		ours = input.TopicMark + ours
 	}
 	what := fmt.Sprintf("%s has mosquitto's %s, which is plain text here", show(typed), strings.Join(found, " and "))
+	if d.plannedUser == "" && strings.Contains(ours, userPlaceholder) {
+		ours = strings.ReplaceAll(ours, userPlaceholder, "NAME")
+	}
 	d.warn(v, what, "write "+show(ours)+place+clientIDs)
 	return true
 }

@@ -22,13 +22,16 @@ func (d *decoder) warnTypo(v value, typo *input.Typo, consequence string) {
 	d.warn(v, secret.MaskKeys(typo.What())+consequence, secret.MaskKeys(typo.Remedy()))
 }
 
-// subjectListKey is like stringsKey, and warns of slips. An item may end in a queue group.
+// subjectListKey is like stringsKey, and warns of slips. An item may be "topic FILTER", or end in a queue group.
 func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
 			typed, _ := item.raw.(string) // advice must keep {user}
-			pasted := d.plannedUser != "" && d.warnPastedACL(item, typed)
-			if d.plannedUser != "" && (!d.fillUser(&item) || d.topic(item, to)) {
+			pasted, planned := d.warnPastedACL(item, typed), d.plannedUser != ""
+			if planned && !d.fillUser(&item) {
+				return
+			}
+			if (planned || !pasted) && d.topic(item, to) { // a server's file has no {user}, so it cannot mean that line
 				return
 			}
 			text, ok := d.text(item)
