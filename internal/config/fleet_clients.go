@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/config/input"
 	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/guard"
 )
 
@@ -77,10 +79,38 @@ func (d *decoder) plannedLogin(v value, defaults *value) (u logins.User) {
 		warned := len(d.warnings)
 		u.Permissions = d.permissionsOf(u.Name, *defaults)
 		d.warnings = d.warnings[:warned]
-	default:
-		d.warn(v, fmt.Sprintf("user %s may use every subject, and so delete unsent messages", show(u.Name)), "give it `permissions`, or its block `default_permissions`")
 	}
 	return u
+}
+
+// permitPlan gives the users of a group that have no permissions those of its plan.
+func (d *decoder) permitPlan(group value, p *plan.Plan) {
+	bare := p.Clients.Unrestricted()
+	if len(bare) == 0 {
+		return
+	}
+	for i := range p.Clients.Users {
+		if u := &p.Clients.Users[i]; u.Permissions == nil {
+			u.Permissions = p.PermissionsOf(u.Name)
+		}
+	}
+	d.failIf(group, p.Clients.Validate())
+	user := "user " + show(bare[0])
+	const remedy = "give it `permissions`"
+	if subject.AnyOverlap(p.Sends(), []string{"$JS.API.STREAM.>", "$JS.API.CONSUMER.>"}) {
+		d.fail(group, fmt.Sprintf("%s would get the plan's subjects, which include $JS.API, and so could delete unsent messages", user), "", remedy)
+	}
+	plain := p.WithoutOrders()
+	for _, x := range plain.Exports {
+		if x.Stream != "" && !strings.HasPrefix(x.Stream, plan.BucketPrefix) {
+			d.warn(group, fmt.Sprintf("%s may not publish to the stream %s, because its export names no subjects", user, show(x.Stream)), "if it needs to, "+remedy)
+		}
+	}
+	for _, i := range plain.Imports {
+		if i.Deliver && i.Filter == "" {
+			d.warn(group, fmt.Sprintf("%s may not subscribe to what %s delivers, because that import has no filter", user, show(i.Stream)), "add a filter, or "+remedy)
+		}
+	}
 }
 
 // permissionsOf decodes the permissions of a planned user. It refuses a direction without subjects, which looks like

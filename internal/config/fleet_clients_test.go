@@ -69,3 +69,29 @@ func TestPastedACL(t *testing.T) {
 		}
 	}
 }
+
+func TestUsersWithoutPermissionsGetThoseOfThePlan(t *testing.T) {
+	for entries, want := range map[string]string{
+		`exports: [{ subjects: "topic a/+", to: A }], live: [{ up: "b.>" }, { down: "c.>" }]`: "publish [$SYS.REQ.HUB.STATE a.* b.>], subscribe [_INBOX.> c.> connection.*.state]",
+		`imports: [{ stream: C, filter: "{name}.c.>", prefix: "{name}", deliver: true }]`:     "$JS.ACK.C.> $JS.API.CONSUMER.*.C ",
+		`imports: [{ stream: C, filter: "{name}.d.>", prefix: "{name}", deliver: true }]`:     "subscribe [_INBOX.> connection.*.state d.>]",
+		`imports: [{ bucket: NORTH, as: PRICES }]`:                                            "$JS.API.DIRECT.GET.KV_PRICES.>",
+		`exports: [{ stream: KV_STOCK, to: KV_STOCK }]`:                                       "$KV.STOCK.>",
+		`orders: [{ to: "cmd.{user}.>", within: "1d" }]`:                                      "publish [$SYS.REQ.HUB.STATE], subscribe [_INBOX.> cmd.u.> ",
+		`orders: [{ to: "cmd.>", user: other, within: "1d" }]`:                                "subscribe [_INBOX.> connection.*.state]",
+		`exports: [{ subjects: ">", to: A }]`:                                                 "could delete unsent messages",
+		`live: [{ up: "*.>" }]`:                                                               "could delete unsent messages",
+		`exports: [{ stream: OWN, to: A }]`:                                                   "its export names no subjects",
+		`imports: [{ stream: C, deliver: true }]`:                                             "that import has no filter",
+	} {
+		f, warnings, err := LoadFleet(fileWith(t, `groups: [{ edges: ["*"], clients { users: [{ user: u, passwords: [jan] }] }, `+entries+` }]`))
+		got := fmt.Sprint(warnings, err)
+		if err == nil {
+			p := f.Groups[0].Plan.Clients.Users[0].Permissions
+			got += fmt.Sprintf("publish %v, subscribe %v", p.Publish.Allow, p.Subscribe.Allow)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", entries, got, want)
+		}
+	}
+}

@@ -2,10 +2,12 @@ package change
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
@@ -118,6 +120,35 @@ func Narrowed(updates []registry.Updated) []Summary {
 			fmt.Sprintf("At %s, the permissions of %s become narrower.", Names(s.Edges), s.Lines[0]),
 			"Clients that need the former ones will fail.",
 		}
+	}
+	return list
+}
+
+// CheckUnrestricted refuses to give a user that 0.9 has stored without permissions those of its plan. Its file has
+// not changed, and the scripts that apply it have --yes.
+func CheckUnrestricted(u *registry.Updated) error {
+	stored := u.Before.Clients.Unrestricted()
+	var users []string
+	for _, next := range u.Clients.All() {
+		if slices.Contains(stored, next.Name) && u.HasPermissionsOf(&next) {
+			users = append(users, next.Name)
+		}
+	}
+	if len(users) == 0 || u.Key == "" {
+		return nil
+	}
+	return fmt.Errorf("%s may use every subject so far, and would get only those of the plan: write the permissions that it needs, "+
+		"or `%s`; or add --force and --yes", usersText(users), logins.AllPermissions)
+}
+
+// Unrestricted notes the users that 0.9 has stored without permissions.
+func Unrestricted(groups []registry.Group) (list health.List) {
+	var users []string
+	for i := range groups {
+		users = append(users, groups[i].Clients.Unrestricted()...)
+	}
+	if len(users) > 0 {
+		list.Add(health.UserUnrestricted.New("Give %s `permissions` in the fleet file, and apply it. Until then it may read and delete a shop's messages.", usersText(users)))
 	}
 	return list
 }

@@ -5,11 +5,13 @@ import (
 	"strings"
 
 	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/guard"
 )
 
-// clientsLines returns a group's block `clients`, with one line for each user. set may be nil.
-func clientsLines(set *logins.Set) []string {
+// clientsLines returns a group's block `clients`, with one line for each user.
+func clientsLines(p *plan.Plan) []string {
+	set := p.Clients
 	if set == nil {
 		return nil
 	}
@@ -20,7 +22,10 @@ func clientsLines(set *logins.Set) []string {
 	lines = append(lines, "  users: [")
 	for _, u := range set.Users {
 		pairs := []string{"user: " + literal(u.Name), "passwords: " + literal(u.Passwords)}
-		if u.Permissions != nil {
+		switch {
+		case u.Permissions == nil:
+			pairs = append(pairs, logins.AllPermissions)
+		case !p.HasPermissionsOf(&u):
 			pairs = append(pairs, "permissions: "+permissionsBlock(u.Permissions))
 		}
 		if len(u.Types) > 0 {

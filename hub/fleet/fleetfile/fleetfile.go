@@ -101,7 +101,7 @@ func groupLines(g *registry.Group) (lines []string) {
 		read = append(read, i.String())
 	}
 	add("read", literal(read))
-	return append(lines, clientsLines(r.Clients)...)
+	return append(lines, clientsLines(&r.Plan)...)
 }
 
 // ordersBlock returns the entry of `orders` for an import.

@@ -26,6 +26,9 @@ func (r *Registry) Fleet() ([]Group, []Target) {
 	return s.fleet.groups, s.targets(r.now())
 }
 
+// Groups returns the stored groups.
+func (r *Registry) Groups() []Group { return r.state.Load().fleet.groups }
+
 // SameGroups reports whether two lists of groups give the same edges the same rights.
 func SameGroups(a, b []Group) bool {
 	return slices.EqualFunc(a, b, func(x, y Group) bool { return slices.Equal(x.Edges, y.Edges) && x.Meaning() == y.Meaning() })

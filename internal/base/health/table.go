@@ -321,6 +321,10 @@ var (
 		Code: "plan_skipped", Severity: Warning, Traits: Minor,
 		Title: "An edge has missed a change of the fleet file, because it was revoked, too old or not ready", Remedy: "Upgrade the edge if it is too old for its group, and run `hub fleet apply` again.",
 	})
+	UserUnrestricted = define(Kind{
+		Code: "user_unrestricted", Severity: Note,
+		Title: "A user that 0.9 has taken from the fleet file may use every subject", Remedy: "Give it `permissions` in the fleet file, and apply that.",
+	})
 	PlanDeferred = define(Kind{
 		Code: "plan_deferred", Severity: Note,
 		Title: "An edge keeps its former plan, because it is not ready for a change of the fleet file", Remedy: "Run `hub fleet diff FILE`, which says what the edge waits for.",

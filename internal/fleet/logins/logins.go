@@ -33,6 +33,9 @@ const (
 // Own stands among a user's passwords for the one in the edge's file.
 const Own = "own"
 
+// AllPermissions is how a fleet file permits a user everything.
+const AllPermissions = `permissions: { publish: ">", subscribe: ">" }`
+
 // Set is the block `clients` of a plan. It is immutable. A nil Set has no users.
 type Set struct {
 	// Shop is the name from which the passwords are derived. If it is empty, the edge's name is.
@@ -47,7 +50,7 @@ type Set struct {
 type User struct {
 	Name        string       `json:"user"`
 	Passwords   []string     `json:"passwords"`             // names of secrets, or [Own]
-	Permissions *Permissions `json:"permissions,omitempty"` // nil permits everything
+	Permissions *Permissions `json:"permissions,omitempty"` // nil permits everything, and only 0.9 stores that
 	Types       []string     `json:"allowed_connection_types,omitempty"`
 }
 
@@ -60,6 +63,11 @@ type Permissions struct {
 
 // PublishesAnywhere reports whether nothing restricts publishing. Responses alone would allow only responses.
 func (p *Permissions) PublishesAnywhere() bool { return p.Publish.IsZero() && p.Responses == nil }
+
+// Same reports whether two permissions differ at most in their order. Either may be nil.
+func (p *Permissions) Same(other *Permissions) bool {
+	return (&User{Permissions: p}).rightsText() == (&User{Permissions: other}).rightsText()
+}
 
 // Publishes returns the patterns on which the user may publish, apart from those of APIs and inboxes. A topic filter
 // "a/#" counts as "a.>" alone. Denials of a part of a pattern are ignored.
@@ -88,6 +96,16 @@ func (s *Set) All() []User {
 func (s *Set) Names() (names []string) {
 	for _, u := range s.All() {
 		names = append(names, u.Name)
+	}
+	return names
+}
+
+// Unrestricted returns the names of the users without permissions.
+func (s *Set) Unrestricted() (names []string) {
+	for _, u := range s.All() {
+		if u.Permissions == nil {
+			names = append(names, u.Name)
+		}
 	}
 	return names
 }

@@ -35,7 +35,7 @@ func runWebShop(t *testing.T, settings string, script func(*webShop)) {
 		c.Must("create the bucket", err)
 		const web = `{ user: till, passwords: [jan], permissions { publish: ["pos.>", "loose.>", "$JS.API.DIRECT.GET.KV_PRICES.>"], subscribe: "_INBOX.>" } }
 			{ user: deaf, passwords: [jan], permissions { publish: "pos.>", subscribe: "news" } }
-			{ user: admin, passwords: [jan] }`
+			{ user: admin, passwords: [jan], permissions { publish: ">", subscribe: ">" } }`
 		c.apply(fmt.Sprintf(`{ edges: ["*"], %s, imports: [{ bucket: PRICES }], clients { users: [%s] } }`, sales, web))
 		s.edge = c.open("leeds", consent+httpPort+settings)
 		script(s)

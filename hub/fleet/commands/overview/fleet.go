@@ -22,7 +22,7 @@ func (b *Builder) Report() fleet.Report {
 	if laggards := b.Registry.Laggards(); len(laggards) > 0 {
 		r.RiskyChanges = append(r.RiskyChanges, change.Skipped(laggards, change.ReportsByKey(r.Edges), b.Registry.Secrets())...)
 	}
-	r.RiskyChanges = append(r.RiskyChanges, b.distrust(&r)...)
+	r.RiskyChanges = slices.Concat(r.RiskyChanges, change.Unrestricted(b.Registry.Groups()), b.distrust(&r))
 	b.applyPlans(&r)
 	r.Secrets = slices.Sorted(maps.Keys(b.Registry.Secrets()))
 	b.addRollout(&r)

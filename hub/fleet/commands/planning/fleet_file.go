@@ -294,6 +294,9 @@ func (c *fleetChange) refuseRisks(u *registry.Updated, e *change.Effect) {
 	if e.Risk != nil {
 		c.refuse(u, NeedsForce, e.Risk.Error())
 	}
+	if err := change.CheckUnrestricted(u); err != nil {
+		c.refuse(u, NeedsForce, err.Error())
+	}
 }
 
 func (c *fleetChange) refuse(u *registry.Updated, flag, reason string) {
