@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"os"
@@ -143,7 +144,7 @@ func Check(p Program, cfg *config.Config) error {
 			return err
 		}
 	}
-	if err := p.validate(cfg); err != nil {
+	if err := cmp.Or(cfg.CheckRepeats(), p.validate(cfg)); err != nil {
 		return err
 	}
 	_, err := broker.New(brokerOptions(cfg))

@@ -350,6 +350,9 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if n.leaving.Load() != nil {
 		return nil, ErrStopping
 	}
+	if err := next.CheckRepeats(); err != nil {
+		return nil, err
+	}
 	cur := n.conf.Load()
 	if next.JetStream.Enabled {
 		if next.JetStream.StoreDir, err = StoreDir(n.program.Program, next); err != nil {
@@ -469,6 +472,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if n.Engine != nil {
 		n.Engine.SetLimits(next.JetStream.MaxMemory, next.JetStream.MaxStore)
 		n.Engine.SetCompressExports(next.JetStream.CompressExports)
+		n.markNoRepeats()
 	}
 	n.limitStreams(streamLimits(next))
 	n.reloadMQTT(next.MQTT)

@@ -263,5 +263,5 @@ func (n *Node) openStore() error {
 	n.noteEmptied()
 	n.clients = openClientKeeper(engine.Meta(), n.Log)
 	n.Deliverers, n.Dispatchers = n.newDeliverers(), n.newDispatchers()
-	return n.refuseNodeStore()
+	return cmp.Or(n.refuseNodeStore(), n.refuseRepeats())
 }

@@ -18,6 +18,8 @@ type Problem struct {
 
 	// Serious marks a warning that a protection or a login is gone, probably by accident. It fails `status --check`.
 	Serious bool
+	// Drops marks a warning that a repeated block or list ends settings; see [Config.CheckRepeats].
+	Drops bool
 	// NoLink marks a warning that the edge cannot link to its hub. It fails `status --check` and /healthz/exports.
 	NoLink bool
 }

@@ -314,17 +314,39 @@ func (d *decoder) warnRepeat(key string, replaced, kept *node) {
 		earlier += " of " + replaced.file
 	}
 	what := fmt.Sprintf("is set on %s and again on line %d, and only the last counts", earlier, kept.line)
+	addsUp := true
 	switch strings.ToLower(key) {
 	case "link":
 		what += ", except that `deny` adds up and `clients` stays"
 	case "link.deny":
 		what = fmt.Sprintf("is set on %s and again on line %d, and both count", earlier, kept.line)
+	default:
+		addsUp = false
 	}
 	d.warn(value{file: kept.file, line: kept.line, key: key}, what, "write it once, with all that it should hold")
-	// An appended list ends the work of the first one, also at a restart.
-	if slices.Contains([]string{"sinks", "deliver", "exports", "imports", "live"}, strings.ToLower(key)) && replaced.file == kept.file {
-		d.warnings[len(d.warnings)-1].Serious = slices.ContainsFunc(replaced.items, func(n *node) bool { return !slices.ContainsFunc(kept.items, n.same) })
+	if w := d.warnings[len(d.warnings)-1]; replaced.file == kept.file && !addsUp {
+		w.Drops = kept.drops(replaced)
+		w.Serious = w.Drops
 	}
+}
+
+// drops reports whether n lacks a key or an item of the block or list that it replaces.
+func (n *node) drops(replaced *node) bool {
+	return slices.ContainsFunc(replaced.items, func(old *node) bool {
+		return !slices.ContainsFunc(n.items, func(own *node) bool {
+			return own.same(old) || old.key != "" && strings.EqualFold(own.key, old.key) && !own.drops(old)
+		})
+	})
+}
+
+// CheckRepeats returns an error if a second block or list ends settings of the first, such as a bridge with its
+// backlog. [Load] only warns of that, because 0.9 has started with such files.
+func (c *Config) CheckRepeats() error {
+	repeats := slices.DeleteFunc(slices.Clone(c.Warnings), func(p *Problem) bool { return !p.Drops })
+	if len(repeats) == 0 {
+		return nil
+	}
+	return &Error{Problems: repeats}
 }
 
 // same reports whether two values are written alike.

@@ -144,3 +144,28 @@ func TestPlaceholdersTakeTheHubsToken(t *testing.T) {
 		}
 	}
 }
+
+func TestRepeatsThatDropSettings(t *testing.T) {
+	const bridge = `bridges: [{ url: "mqtt://cloud", out: "a/#" }]`
+	for text, drops := range map[string]bool{
+		"mqtt { port: 1, " + bridge + " }\nmqtt { port: 1 }":                                   true,
+		"mqtt { port: 1 }\nmqtt { port: 2, " + bridge + " }":                                   false,
+		"mqtt { port: 1, " + bridge + ", bridges: [] }":                                        true,
+		"jetstream { max_mem: 1MB }\njetstream: true":                                          true,
+		"exports: [A]\nexports: [A, B]":                                                        false,
+		"exports: [A]\nexports: [B]":                                                           true,
+		"mqtt { port: 1, authorization { token: t } }\nmqtt { port: 1 }":                       true,
+		"mqtt { authorization { token: t } }\nmqtt { authorization { timeout: 1 } }":           true,
+		"mqtt { authorization { token: t } }\nmqtt { authorization { token: t, timeout: 1 } }": false,
+		"link { deny: a }\nlink { plan: ask }":                                                 false,
+		"port: 1\nport: 2":                                                                     false,
+	} {
+		c, err := Load(fileWith(t, text), Edge)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := c.CheckRepeats(); (err != nil) != drops {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

@@ -219,6 +219,25 @@ func TestConfinedPortNamesItsFormerClients(t *testing.T) {
 	})
 }
 
+func TestSecondBlockIsAMistake(t *testing.T) {
+	const twice = "mqtt { port: 1883, host: 0.0.0.0, max_queued: 9 }\nmqtt { port: 1883, host: 0.0.0.0 }"
+	const once = "mqtt { port: 1883, host: 0.0.0.0, max_queued: 9 }"
+	scenario.Run(t, 1, func(s *scenario.Site) {
+		edge := s.Edge(twice, "shop") // like a store of 0.9, it has never run without the repeat
+		wantAlarms(s, string(health.ConfigMistake), edge)
+		edge.Configure(once, "")
+		s.Must("reload", edge.Reload())
+		edge.Configure(twice, "")
+		if err := edge.Reload(); !strings.Contains(fmt.Sprint(err), "write it once") {
+			s.T.Errorf("a reload: %v", err)
+		}
+		edge.Stop()
+		if err := edge.TryStart(); !strings.Contains(fmt.Sprint(err), "write it once") {
+			s.T.Errorf("a start: %v", err)
+		}
+	})
+}
+
 // The batches of a backlog arrive faster than the hub applies them.
 func TestBacklogStopsAtTheHubsLimit(t *testing.T) {
 	const limit, batch = 1 << 20, 128 << 10

@@ -90,17 +90,27 @@ func (m *Machine) hardware() node.Machine {
 // Start starts the program, unless it runs.
 func (m *Machine) Start() {
 	m.site.T.Helper()
+	m.site.Must("start "+m.Name, m.TryStart())
+}
+
+// TryStart is Start for a program that may refuse.
+func (m *Machine) TryStart() error {
 	if m.Node() != nil {
-		return
+		return nil
 	}
 	cfg, err := m.load()
-	m.site.Must("read the configuration of "+m.Name, err)
+	if err != nil {
+		return err
+	}
 	p, program := &process{host: m.site.Net.Host(m.Name)}, m.program
 	program.Machine = m.hardware()
 	p.node, err = node.Start(program, cfg, slog.New(slog.NewTextHandler(processLog{m, p}, nil)))
-	m.site.Must("start "+m.Name, err)
+	if err != nil {
+		return err
+	}
 	p.node.SetLoader(m.load)
 	m.proc.Store(p)
+	return nil
 }
 
 // processLog passes the log of a process to the test, until the process dies.
