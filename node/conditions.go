@@ -189,7 +189,7 @@ func (n *Node) settingProblems() (list health.List) {
 			list.Add(health.ConfigMistake.New("%s", w.String()))
 		}
 	}
-	return append(list, webSocketProblems(n.Config())...)
+	return list
 }
 
 // fleetProblems lists the node's own problems that only a report on the edges shows. link may be nil.

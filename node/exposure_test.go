@@ -3,6 +3,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
 )
 
 func writeTemp(t *testing.T, text string) string {
@@ -73,36 +75,44 @@ func TestOpenPorts(t *testing.T) {
 	}
 }
 
-// Each configuration with a remedy is followed by one that has taken it.
 func TestWebSocketPortGuardsBothProtocols(t *testing.T) {
 	fill := strings.NewReplacer(
-		"WS", "websocket { port: 2, no_tls: true",
+		"WS", "websocket { host: 0.0.0.0, port: 2, no_tls: true",
 		"LOGIN", "mqtt { port: 3, authorization { user: valve, password: p } }",
 		"ACL", fmt.Sprintf("acl_file: %q", writeTemp(t, "topic read a/#")),
 		"PASSWORDS", fmt.Sprintf("password_file: %q", writeTemp(t, "# no devices yet")),
 		"SYSTEM", "accounts { $SYS { users: [{ user: s, password: p }] } }",
 		"USER", "authorization { users: [{ user: u, password: p",
 	)
-	for _, c := range []struct{ text, remedy string }{
+	for _, c := range []struct{ text, guarded string }{
 		{"WS }, mqtt { port: 3 }", ""},
-		{"WS }, LOGIN", "to the `websocket` block"},
+		{"WS }, LOGIN", broker.ConnWebSocket},
 		{"WS, authorization { token: t } }, LOGIN", ""},
 		{"WS, host: 127.0.0.1 }, LOGIN", ""},
-		{"WS }, mqtt { port: 3, ACL }", "to the `websocket` block"},
+		{"WS }, mqtt { port: 3, ACL }", broker.ConnWebSocket},
 		{"WS, authorization { token: t } }, mqtt { port: 3, ACL }", ""},
-		{"WS }, mqtt { port: 3, PASSWORDS }, SYSTEM", "top-level"},
+		{"WS }, mqtt { port: 3, PASSWORDS }, SYSTEM", broker.ConnWebSocket},
 		{"WS }, mqtt { port: 3, PASSWORDS }, SYSTEM, USER }] }", ""},
 		{"WS, no_auth_user: u }, mqtt { port: 3 }, USER }] }", ""},
-		{"WS, no_auth_user: u }, mqtt { port: 3, ACL }, USER }] }", "`permissions`"},
+		{"WS, no_auth_user: u }, mqtt { port: 3, ACL }, USER }] }", broker.ConnWebSocket},
 		{"WS, no_auth_user: u }, mqtt { port: 3, ACL }, USER, permissions { publish: a } }] }", ""},
 		{"WS }, mqtt { port: 3, allow_anonymous: true }, USER }] }", ""},
-		{"WS }, mqtt { port: 3, host: 127.0.0.1, allow_anonymous: true }, USER }] }", "`acl_file`"},
+		{"WS }, mqtt { port: 3, host: 127.0.0.1, allow_anonymous: true }, USER }] }", broker.ConnMQTTWS},
 		{"WS }, mqtt { port: 3, host: 127.0.0.1, allow_anonymous: true, ACL }, USER }] }", ""},
 	} {
 		t.Run(c.text, func(t *testing.T) {
-			var n Node
-			n.conf.Store(loadHubText(t, fill.Replace(c.text)))
-			wantTrouble(t, n.settingProblems(), c.remedy)
+			o := brokerOptions(loadHubText(t, fill.Replace(c.text)))
+			logins, err := broker.Logins(&o)
+			open, err2 := broker.Strangers(&o)
+			if err := errors.Join(err, err2); err != nil {
+				t.Fatal(err)
+			}
+			for _, port := range []string{broker.ConnWebSocket, broker.ConnMQTTWS} {
+				_, isOpen := open[port]
+				if guarded := strings.Contains(fmt.Sprint(logins[port]), "is guarded"); guarded != (port == c.guarded) || guarded && isOpen {
+					t.Errorf("%s admits %q, and is open: %v", port, logins[port], isOpen)
+				}
+			}
 		})
 	}
 }

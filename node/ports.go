@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"strings"
 
-	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/websocket"
@@ -59,17 +58,6 @@ func settleHosts(c *config.Config) {
 
 // ListenerWarnings returns a warning for each port that anyone on the network may use.
 func ListenerWarnings(c *config.Config) []string { return c.ListenerWarnings(openings(c)) }
-
-// webSocketProblems reports a WebSocket port on which one protocol leads past the guards of the other.
-func webSocketProblems(c *config.Config) (list health.List) {
-	if c.WebSocket == nil || c.MQTT == nil {
-		return nil
-	}
-	if text := c.WebSocketBypass(openings(c)); text != "" {
-		list.Add(health.WebSocketOpen.New("%s", text))
-	}
-	return list
-}
 
 // openings asks the broker which ports would admit a client without a login.
 func openings(c *config.Config) config.Openings {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"petiole/internal/base/network"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
 )
 
@@ -240,35 +239,4 @@ func (c *Config) ListenerWarnings(open Openings) []string {
 		warn(open.NATS, c.Host, c.Port, "listen on 127.0.0.1 only")
 	}
 	return warnings
-}
-
-// WebSocketBypass returns cause and remedy if one protocol of the WebSocket port leads past the logins or the ACL
-// of the other. Otherwise it returns "". c must have the blocks `websocket` and `mqtt`.
-func (c *Config) WebSocketBypass(open Openings) string {
-	if network.IsLoopback(c.WebSocket.Host) {
-		return ""
-	}
-	const pastMQTT = "the WebSocket port admits NATS clients without a login, and MQTT's logins and ACL do not apply to them: "
-	m, toLoopback := c.MQTT, c.hostIn("websocket", Loopback)
-	switch open.WebSocket {
-	case NoLogins:
-		if open.MQTTOverWebSocket != Closed && m.Logins.ACL == nil {
-			return ""
-		}
-		if len(c.Auth.Users) > 0 { // a list of users excludes a login of the port
-			return pastMQTT + "add a user to the top-level `authorization`, or " + toLoopback
-		}
-		return pastMQTT + "add `authorization { token: SECRET }` to the `websocket` block, or " + toLoopback
-	case ByNoAuthUser: // the owner wants guests, but may think that mosquitto's files limit them
-		guest := c.user(cmp.Or(c.WebSocket.NoAuthUser, c.Auth.NoAuthUser))
-		if guest != nil && (m.Logins.ACL != nil || m.Logins.Passwords != nil) && cmp.Or(guest.Account, accounts.Global) == cmp.Or(m.Logins.Account, accounts.Global) {
-			return pastMQTT + restrictGuests + toLoopback
-		}
-	case Closed:
-		wanted := c.WebSocket.NoAuthUser != "" || open.MQTT != Closed && !network.IsLoopback(m.Host) || open.PlainMQTT != Closed && m.PlainPort != 0 && !network.IsLoopback(m.PlainHost)
-		if open.MQTTOverWebSocket != Closed && !wanted {
-			return "the WebSocket port admits MQTT clients from other machines without a login, although the MQTT port does not: " + howToClose[open.MQTTOverWebSocket] + toLoopback
-		}
-	}
-	return ""
 }

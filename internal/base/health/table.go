@@ -101,10 +101,6 @@ var (
 		Code: "config_mistake", Severity: Warning,
 		Title: "A setting is probably a mistake", Remedy: "Correct the setting that `{status}` names, and reload.",
 	})
-	WebSocketOpen = define(Kind{
-		Code: "websocket_open", Severity: Warning,
-		Title: "The WebSocket port serves NATS and MQTT, and guards only one of them", Remedy: "Give the other protocol a login or limits, as `{status}` advises, and reload.",
-	})
 	CertificateExpired = define(Kind{
 		Code: "certificate_expired", Severity: Warning,
 		Title: "A certificate has expired, or is not valid yet", Remedy: "Renew it, or correct the machine's clock.",

@@ -186,6 +186,9 @@ func (s *Server) AdmitLeaf(ctx context.Context, logins *LeafLogins, l *Login, st
 	if logins.own != nil {
 		users = *logins.own
 	}
+	if l.ConnType == ConnLeafWS && set.listeners[ConnWebSocket].guarded {
+		users = *users.withoutAnonymous()
+	}
 	users.mapUsers = logins.mapUsers
 	ln.auth = &users
 	l.ln, l.tls = &ln, state

@@ -38,6 +38,7 @@ type listener struct {
 	auth          *auth
 	authTimeout   time.Duration
 	pingInterval  time.Duration
+	guarded       bool // it refuses strangers only because of [guardWebSocket]
 }
 
 // needsCert reports whether each client must present a certificate.
@@ -73,14 +74,16 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 	if mqtt.needsCert() {
 		plain.auth = plain.auth.withoutAnonymous()
 	}
-	return map[string]*listener{
+	ports := map[string]*listener{
 		ConnStandard:  {tls: o.TLS, tlsOptions: o.TLSOptions, proxyProtocol: o.ProxyProtocol, auth: a, authTimeout: o.AuthTimeout, pingInterval: o.PingInterval},
 		ConnInProcess: {auth: a, authTimeout: o.AuthTimeout, pingInterval: o.PingInterval},
 		ConnMQTT:      mqtt,
 		ConnWebSocket: ws,
 		ConnMQTTWS:    mqttOverWebSocket(mqtt, ws, mqttOptions, &wsOptions.ListenerOptions),
 		PortMQTTPlain: &plain,
-	}, nil
+	}
+	guardWebSocket(o, ports)
+	return ports, nil
 }
 
 // mqttOverWebSocket returns the listener for /mqtt. It has the TLS of WebSocket and the logins of MQTT. A client
@@ -110,8 +113,8 @@ func mqttOverWebSocket(mqtt, ws *listener, mqttOwn, wsOwn *ListenerOptions) *lis
 	return &l
 }
 
-// withoutAnonymous returns the logins for a port beside one that demands a certificate. The certificate
-// is a login, so a client without one needs another.
+// withoutAnonymous returns the logins for a port beside one that demands a login. A certificate
+// is one, so a client without it needs another.
 func (a *auth) withoutAnonymous() *auth {
 	logins := *a
 	logins.noAuth, logins.guests, logins.noAnonymous = nil, false, true
