@@ -165,7 +165,9 @@ func (n *Node) confinedProblems() (list health.List) {
 		return nil
 	}
 	for _, port := range n.Config().Confined() {
-		shutOut := table.Absent(func(r known.Record) bool { return slices.Contains(port.ConnTypes, r.Type) && !reachesLoopback(r.IP) })
+		shutOut := table.Absent(func(c known.Client, w known.Way) bool {
+			return slices.Contains(port.ConnTypes, w.Type) && w.Plain == (port.Listener == config.PlainMQTT) && !reachesLoopback(c.IP)
+		})
 		if len(shutOut) == 0 {
 			continue
 		}

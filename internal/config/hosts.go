@@ -15,6 +15,9 @@ const (
 	Loopback     = "127.0.0.1"
 )
 
+// PlainMQTT is the listener of `plain_listen`.
+const PlainMQTT = "mqtt_plain"
+
 // A ConfinedPort listens on [Loopback], because it has neither a login nor a host.
 type ConfinedPort struct {
 	Listener  string   // its name in the status
@@ -46,7 +49,7 @@ func (c *Config) hostedPorts(open Openings) []hostedPort {
 	if m := c.MQTT; m != nil {
 		addBlock("mqtt", &m.Host, open.MQTT != NoLogins, "MQTT")
 		if m.PlainPort != 0 {
-			add("mqtt_plain", "mqtt.plain_listen", "put "+AllAddresses+" into `plain_listen`", &m.PlainHost, open.PlainMQTT != NoLogins, "MQTT")
+			add(PlainMQTT, "mqtt.plain_listen", "put "+AllAddresses+" into `plain_listen`", &m.PlainHost, open.PlainMQTT != NoLogins, "MQTT")
 		}
 	}
 	if l := &c.LeafNodes; l.Port != 0 {
@@ -73,7 +76,7 @@ func (c *Config) SettleHosts(open Openings, running *Config) error {
 			continue
 		}
 		bound := running.hostOf(p.Listener)
-		wasConfined := running != nil && running.confines(p.Listener)
+		wasConfined := running != nil && running.Confines(p.Listener)
 		at := c.At(p.key)
 		switch {
 		case p.hasLogin && !wasConfined:
@@ -98,7 +101,8 @@ func (c *Config) SettleHosts(open Openings, running *Config) error {
 // Confined lists the ports that [Config.SettleHosts] has kept from the network.
 func (c *Config) Confined() []ConfinedPort { return c.confined }
 
-func (c *Config) confines(listener string) bool {
+// Confines reports whether a listener is among [Config.Confined].
+func (c *Config) Confines(listener string) bool {
 	return slices.ContainsFunc(c.confined, func(p ConfinedPort) bool { return p.Listener == listener })
 }
 

@@ -209,7 +209,9 @@ func TestConfinedPortNamesItsFormerClients(t *testing.T) {
 			p.edge.Configure(settings, "")
 			p.edge.Start()
 		}
+		p.Connect(p.edge) // the same computer uses the other port too
 		restart("mqtt { port: 1883 }")
+		p.Connect(p.edge)
 		p.awaitTrouble(p.edge, "add `host: 0.0.0.0` in `mqtt`")
 		wantAlarms(p.Site, string(health.PortConfined), p.edge, p.hub)
 		for _, host := range []string{"127.0.0.1", "0.0.0.0"} {

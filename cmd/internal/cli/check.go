@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -23,7 +24,8 @@ func checkCommand(f *Flags) *cobra.Command {
 		Use:   "check",
 		Short: "Check a configuration file",
 		Long: `Check the configuration file named with -c. Every mistake is shown with file,
-line, key, accepted values and remedy. The command reads only that file and the
+line, key, accepted values and remedy. For a valid file, it lists where each port
+will listen, and who can log in there. The command reads only that file and the
 files that it names, and starts nothing. The exit code is 0 if the program would
 accept the file, and 78 if not.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -63,7 +65,14 @@ func (f *Flags) check(cmd *cobra.Command) error {
 			"add the server names of all nodes to every node's `cluster` block, as in `nodes: [%s, NAME, NAME]`\n", f.kind(), cmp.Or(cfg.ServerName, "NAME"))
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "configuration of %s is valid\n", f.kind())
-	return nil
+	if f.Test {
+		return nil
+	}
+	table := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+	for _, p := range node.Ports(cfg) {
+		fmt.Fprintf(table, "  %s\t%s\t%s\n", p.Name, p.Addr, p.Who)
+	}
+	return table.Flush()
 }
 
 // missingDirs warns of directories without which a start fails. They are no mistakes, because the

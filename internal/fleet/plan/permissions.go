@@ -41,7 +41,9 @@ func (p *Plan) PermissionsOf(user string) *logins.Permissions {
 }
 
 // HasPermissionsOf reports whether a user has just the permissions that the plan gives it.
-func (p *Plan) HasPermissionsOf(u *logins.User) bool { return u.Permissions.Same(p.PermissionsOf(u.Name)) }
+func (p *Plan) HasPermissionsOf(u *logins.User) bool {
+	return u.Permissions.Same(p.PermissionsOf(u.Name))
+}
 
 // Sends returns the subjects that the plan's exports and live entries name for the way to the hub.
 func (p *Plan) Sends() (subjects []string) {

@@ -56,7 +56,7 @@ func (c *client) noteLogin(id *identity) {
 	if table == nil {
 		return
 	}
-	l := &knownLogin{table, c.knownAs(arg), known.Way{Password: id.password, Type: id.kind}}
+	l := &knownLogin{table, c.knownAs(arg), known.Way{Password: id.password, Type: id.kind, Plain: c.plainPort}}
 	if table.LoggedIn(l.client, l.way, c.credentials(arg), time.Now()) {
 		c.known.Store(l)
 	}

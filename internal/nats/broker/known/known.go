@@ -6,6 +6,7 @@ package known
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -31,7 +32,11 @@ type Client struct {
 type Way struct {
 	Password string `json:"password_name,omitempty"` // empty unless its user has named passwords
 	Type     string `json:"type,omitempty"`          // of the connection
+	Plain    bool   `json:"plain,omitempty"`         // at MQTT's second port
 }
+
+// port returns the part of the way that names a port.
+func (w Way) port() Way { return Way{Type: w.Type, Plain: w.Plain} }
 
 // Record is the stored state of a client.
 type Record struct {
@@ -55,12 +60,31 @@ type Lockout struct {
 type entry struct {
 	Record
 	connections int
-	ways        map[Way]int // the connections, by their way; devices behind one router may differ
-	logins      uint64      // since the start
-	proven      bool        // it has logged in under the server's present settings
+	ways        map[Way]int     // the connections, by their way; devices behind one router may differ
+	logins      uint64          // since the start
+	ports       map[Way]portUse // by [Way.port]
+	proven      bool            // it has logged in under the server's present settings
 	refusals    refusals
 	handshakes  streak // the failed ones since the last login
 	clientID    string // MQTT's, at the last login since the start
+}
+
+// portUse says when a client has last used one of the ports.
+type portUse struct {
+	seen    time.Time
+	present bool // it has logged in there since the start
+}
+
+func newEntry() *entry { return &entry{ports: map[Way]portUse{}} }
+
+// connectedAt reports whether the client has a connection at the port.
+func (e *entry) connectedAt(port Way) bool {
+	for w := range e.ways {
+		if w.port() == port {
+			return true
+		}
+	}
+	return false
 }
 
 func (e *entry) count(w Way, n int) {
@@ -95,13 +119,17 @@ func New(records []Record) *Table {
 	return t
 }
 
-// Inherit adds the clients that the table lacks, while it has room.
+// Inherit adds the clients that the table lacks, while it has room. Further records of a client name its other ports.
 func (t *Table) Inherit(records []Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, r := range records {
 		if t.clients[r.Client] == nil && len(t.clients) < maxClients {
-			t.clients[r.Client] = &entry{Record: r}
+			t.clients[r.Client] = newEntry()
+			t.clients[r.Client].Record = r
+		}
+		if e := t.clients[r.Client]; e != nil && e.ports[r.port()].seen.IsZero() {
+			e.ports[r.port()] = portUse{seen: r.Seen}
 		}
 	}
 }
@@ -120,7 +148,8 @@ func (t *Table) LoggedIn(c Client, w Way, with Credentials, now time.Time) bool 
 	defer t.mu.Unlock()
 	if nameless := t.clients[Client{IP: c.IP}]; nameless != nil && c.User != "" { // the device has got a user name
 		nameless.Refused = time.Time{}
-		if nameless.connections == 0 {
+		delete(nameless.ports, w.port())
+		if nameless.connections == 0 && len(nameless.ports) == 0 {
 			delete(t.clients, nameless.Client)
 		}
 	}
@@ -129,11 +158,12 @@ func (t *Table) LoggedIn(c Client, w Way, with Credentials, now time.Time) bool 
 		if len(t.clients) >= maxClients && !t.evict() {
 			return false
 		}
-		e = &entry{}
+		e = newEntry()
 		t.clients[c] = e
 	}
 	e.Record = Record{Client: c, Way: w, Seen: now, Unprobed: !t.probed(c.IP, now)}
 	e.logins++
+	e.ports[w.port()] = portUse{now, true}
 	e.proven = true
 	e.handshakes = streak{}
 	e.refusals.loggedIn(with)
@@ -192,7 +222,7 @@ func (t *Table) Left(c Client, w Way, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.clients[c]
-	e.Seen = now
+	e.Seen, e.ports[w.port()] = now, portUse{now, true}
 	e.count(w, -1)
 	if e.connections == 0 && e.refusals.precede(now) {
 		e.refuse(now)
@@ -228,13 +258,16 @@ func (t *Table) LockedOut(now time.Time) (list []Lockout) {
 	return list
 }
 
-// Absent returns the matching clients that have not logged in since the start, by address.
-func (t *Table) Absent(match func(Record) bool) (list []Record) {
+// Absent returns the clients that have used a matching port, but not since the start, by address.
+func (t *Table) Absent(match func(Client, Way) bool) (list []Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, e := range t.clients {
-		if e.logins == 0 && match(e.Record) {
-			list = append(list, e.Record)
+		for port, use := range e.ports {
+			if !use.present && match(e.Client, port) {
+				list = append(list, e.Record)
+				break
+			}
 		}
 	}
 	slices.SortFunc(list, byClient)
@@ -268,14 +301,17 @@ func (t *Table) Logins(now time.Time) (last, open []Record) {
 func (t *Table) Expire(now time.Time, settled func(Record) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	expired := func(seen time.Time) bool { return now.Sub(seen.Truncate(day)) > day+retention }
 	maps.DeleteFunc(t.clients, func(_ Client, e *entry) bool {
-		gone := e.connections == 0 && now.Sub(e.Seen.Truncate(day)) > day+retention
+		maps.DeleteFunc(e.ports, func(port Way, use portUse) bool { return port != e.port() && !e.connectedAt(port) && expired(use.seen) })
+		gone := e.connections == 0 && expired(e.Seen)
 		return gone && (e.Refused.IsZero() || settled(e.Record))
 	})
 	t.expireProbes(now)
 }
 
-// Records returns the state to store. Seen has only the day, so that the state rarely changes.
+// Records returns the state to store. Seen has only the day, so that the state rarely changes. A client's record is
+// followed by one for each of its other ports.
 func (t *Table) Records(now time.Time) (list []Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -286,8 +322,22 @@ func (t *Table) Records(now time.Time) (list []Record) {
 		}
 		r.Seen, r.Refused = r.Seen.Truncate(day).UTC(), r.Refused.UTC()
 		list = append(list, r)
+		list = append(list, e.otherPorts(now)...)
 	}
-	slices.SortFunc(list, byClient)
+	slices.SortStableFunc(list, byClient)
+	return list
+}
+
+func (e *entry) otherPorts(now time.Time) (list []Record) {
+	for port, use := range e.ports {
+		if e.connectedAt(port) {
+			use.seen = now
+		}
+		if port != e.port() {
+			list = append(list, Record{Client: e.Client, Way: port, Seen: use.seen.Truncate(day).UTC()})
+		}
+	}
+	slices.SortFunc(list, func(a, b Record) int { return cmp.Compare(fmt.Sprint(a.Way), fmt.Sprint(b.Way)) })
 	return list
 }
 

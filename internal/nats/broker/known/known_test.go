@@ -192,3 +192,30 @@ func TestLoginsOfOneDayChangeNoRecord(t *testing.T) {
 		t.Errorf("%v has become %v", before, after)
 	}
 }
+
+func TestEachPortOfAClientIsKnown(t *testing.T) {
+	named, nameless := Client{"10.0.0.7", "till"}, Client{IP: "10.0.0.7"}
+	nats, mqtt, plain := Way{Type: "STANDARD"}, Way{Type: "MQTT"}, Way{Type: "MQTT", Plain: true}
+	visit := func(table *Table, c Client, w Way, at time.Time) {
+		table.LoggedIn(c, w, 0, at)
+		table.Left(c, w, at)
+	}
+	for _, first := range []Client{named, nameless} {
+		for _, ports := range [][2]Way{{mqtt, nats}, {plain, mqtt}} {
+			lost, kept := ports[0], ports[1]
+			table := New(nil)
+			visit(table, first, lost, noon)
+			visit(table, named, kept, noon)
+			for days := range 11 {
+				now := noon.Add(time.Duration(days) * day)
+				table = New(table.Records(now))
+				visit(table, named, kept, now)
+				table.Expire(now, func(Record) bool { return false })
+				absent := table.Absent(func(Client, Way) bool { return true })
+				if want := days <= 8; (len(absent) == 1) != want {
+					t.Errorf("%v at %v, after %d days: the absent clients are %v", first, lost, days, absent)
+				}
+			}
+		}
+	}
+}
