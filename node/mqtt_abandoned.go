@@ -77,7 +77,7 @@ func (n *Node) abandonedConditions() (list health.List) {
 		if !exists || lastSeq != a.lastSeq || time.Since(a.last) > health.Day {
 			continue
 		}
-		c := health.ExportRefused.New("MQTT clients have left without an acknowledgement for %s, and stream %s has stored nothing since: make room in it, or bring it online",
+		c := health.ExportRefused.New("MQTT clients have left without an acknowledgement for %s, and stream %s has stored nothing since: make room in it, raise its limits, or bring it online",
 			fleet.Plural(a.msgs, "message", "messages"), id.Name)
 		stream := health.Object{Type: "stream", Account: displayAccount(id.Account), Name: id.Name}
 		list.Add(c.Of(stream).Occurred(a.msgs, a.last))

@@ -23,7 +23,7 @@ func (q *ackQueue) updateHeld(p *publication) {
 	case held && !p.held:
 		srv.countHeld(1)
 		if l := p.lacks[0]; !slices.Contains(q.blocked, l.Stream) { // otherwise an earlier message has the true reason
-			srv.warn("MQTT messages are held without acknowledgement until a stream takes them; make room in it, or bring it online",
+			srv.warn("MQTT messages are held without acknowledgement until a stream takes them; make room in it, raise its limits, or bring it online",
 				q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
 		}
 	case !held && p.held:

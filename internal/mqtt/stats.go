@@ -153,7 +153,7 @@ func (s *Server) countRefused() {
 	n.refused++
 }
 
-// noteStalled records that an MQTT 3 client was closed for a packet that exceeds a limit.
+// noteStalled records that an MQTT 3 client was closed for a packet that exceeds a limit, or is denied.
 func (s *Server) noteStalled(r Refusal) {
 	n := &s.counters
 	n.mu.Lock()

@@ -385,6 +385,9 @@ func TestMissingStreamFailsTheCheck(t *testing.T) {
 
 func TestKnownLossOnAnExportedSubjectIsAGap(t *testing.T) {
 	overflow := func(w *works) { w.offline(func() { w.publish("mach/1", 5) }) }
+	unacknowledged := func(w *works) {
+		mqttClientOf(w.s, w.gw, mqtttest.Connect{ClientID: "press"}).Send(mqtttest.Message{Topic: "mach/1", Payload: "1", QoS: 1, ID: 1}.Encode(packet.V311))
+	}
 	for name, c := range map[string]struct {
 		stream nats.StreamConfig
 		script func(*works)
@@ -392,7 +395,7 @@ func TestKnownLossOnAnExportedSubjectIsAGap(t *testing.T) {
 	}{
 		"denied":          {script: func(w *works) { w.publish("mach/denied", 3) }, want: "gap mqtt_dropped 3"},
 		"denied, local":   {script: func(w *works) { w.publish("hmi/denied", 3) }},
-		"too large":       {nats.StreamConfig{MaxMsgSize: 2}, func(w *works) { w.publish("mach/1", 3) }, "gap mqtt_dropped 3"},
+		"too large":       {nats.StreamConfig{MaxMsgSize: 2}, unacknowledged, ""},
 		"two per subject": {nats.StreamConfig{MaxMsgsPerSubject: 2}, overflow, "gap dropped 3"},
 		"last values":     {nats.StreamConfig{MaxMsgsPerSubject: 1}, overflow, ""},
 		"rollups":         {nats.StreamConfig{MaxMsgsPerSubject: 2, AllowRollup: true}, overflow, ""},

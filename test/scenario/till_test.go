@@ -1,6 +1,7 @@
 package scenario_test
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -99,6 +100,18 @@ func TestReusedIDsAreCounted(t *testing.T) {
 				p.edge.Stop() // the ID now comes from a checkpoint
 				p.edge.Start()
 				p.reboot(0)
+				if captured {
+					_, err := p.sensor.Publish("plant.sale", []byte("milk"), nats.MsgId("till1-1"))
+					if refusal, ok := errors.AsType[*nats.APIError](err); !ok || refusal.Code != 409 {
+						p.T.Fatalf("another payload gets %v", err)
+					}
+					p.awaitTrouble(p.hub, "409 for a reused ID")
+					time.Sleep(2 * time.Minute)
+					_, err = p.sensor.Publish("plant.sale", []byte("milk"), nats.MsgId("till1-1"))
+					p.Must("retry", err)
+					p.awaitStored("SALES", 2)
+					return
+				}
 				sell("milk", 2, 1)
 				p.awaitTrouble(p.edge, "another payload")
 				p.awaitTrouble(p.hub, "another payload")

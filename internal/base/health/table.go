@@ -155,11 +155,11 @@ var (
 var (
 	MQTTHeld = define(Kind{
 		Code: "mqtt_held", Severity: Warning,
-		Title: "MQTT messages wait, because a stream refuses them", Remedy: "Make room in the stream that `{status}` names, or make that stream available again.",
+		Title: "MQTT messages wait, because a stream refuses them", Remedy: "Make room in the stream that `{status}` names, raise its limit on the size, or make it available again.",
 	})
 	MQTTStalled = define(Kind{
 		Code: "mqtt_stalled", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "An MQTT client has sent a message that the server refuses, and may keep resending it", Remedy: "Raise the limit that `{status}` names, or correct the client.",
+		Title: "An MQTT client has sent a message that the server refuses, and may keep resending it", Remedy: "Raise the limit or permit the topic that `{status}` names, or correct the client.",
 	})
 	MQTTLockedOut = define(Kind{
 		Code: "mqtt_locked_out", Severity: Warning, Lasts: 5 * time.Minute,

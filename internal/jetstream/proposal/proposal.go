@@ -50,9 +50,6 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 	return p
 }
 
-// ErrReusedID answers a strict publisher; see [wire.StrictReply].
-var ErrReusedID = &api.Error{Code: 409, Description: "another payload is stored under its ID; unless this is a retry of that one, send it with a new ID"}
-
 // AppendAck appends to dst the PubAck, or the error, with which the named stream responds to a
 // publish that has the given reply subject.
 func AppendAck(dst []byte, name string, reply []byte, r *stream.Result) []byte {
@@ -60,7 +57,7 @@ func AppendAck(dst []byte, name string, reply []byte, r *stream.Result) []byte {
 		return api.AppendPubErr(dst, name, r.Refused)
 	}
 	if r.Differs && wire.IsStrict(reply) {
-		return api.AppendPubErr(dst, name, ErrReusedID)
+		return api.AppendPubErr(dst, name, stream.ErrReusedID)
 	}
 	dst = api.AppendPubAck(dst, name, r.Seq, r.Duplicate)
 	if r.Total != "" {

@@ -74,7 +74,7 @@ func (r *Replica) counts(reason *api.Error) bool {
 	case api.ErrStreamStoreFailed.ErrCode:
 		return !stream.SubjectFull(reason)
 	}
-	return false
+	return reason == stream.ErrReusedID
 }
 
 // countTurnedAway counts the messages of an applied record that were refused or had known IDs. Of a stream's replicas,

@@ -68,6 +68,10 @@ func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 		proposal.Settle(part, refused)
 		return
 	}
+	if part.IsRetry() && !stream.Fits(in.r.Config(), header, data) { // a held message comes each second, and would wear the disk
+		proposal.Settle(part, api.ErrStreamMessageExceedsMaximum)
+		return
+	}
 	refused := in.checkSpace(len(subj) + len(header) + len(data))
 	if refused == nil {
 		refused = in.admit()

@@ -243,7 +243,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		return
 	}
 	if wire.IsStrict(reply) && in.refusesID(subj, header, data) {
-		in.refuse(reply, proposal.ErrReusedID)
+		in.refuse(reply, stream.ErrReusedID)
 		return
 	}
 	refused = in.checkSpace(len(subj) + len(header) + len(data))
@@ -303,9 +303,8 @@ func (in *Intake) answerDuplicate(subj, reply, header, data []byte) bool {
 	}
 	in.r.Lock()
 	seq, ok := in.r.Machine.Known(string(subj), header, data, in.ages.steady(in.env.Clock.Now()))
-	res := stream.Result{Seq: seq, Duplicate: true}
-	if ok {
-		res.Differs = in.r.Machine.Reuses(string(subj), header, data)
+	res := stream.Result{Seq: seq, Duplicate: true, Differs: ok && in.r.Machine.Reuses(string(subj), header, data)}
+	if ok = ok && !(res.Differs && in.r.Config().IsCapture()); ok {
 		in.r.RepeatedLocked(string(subj), header, data)
 	}
 	in.r.Unlock()

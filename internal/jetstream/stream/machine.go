@@ -313,6 +313,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			m.subject = c.Subject
 			err = m.publish(&c, false, &r)
+			m.refuseReusedID(&r)
 		}
 	case command.KindProduced:
 		c := command.Produced{Subject: m.subject}

@@ -66,6 +66,17 @@ func (m *Machine) repeated(id string, c content, steady int64) (seq uint64, know
 	return e.stored(), true
 }
 
+// ErrReusedID refuses a message whose ID the stream knows from another payload.
+var ErrReusedID = &api.Error{Code: 409, Description: "another payload is stored under its ID; unless this is a retry of that one, send it with a new ID"}
+
+// refuseReusedID turns a duplicate with another payload into a refusal, so that a capture stream acknowledges nothing
+// that it lacks. Both leave the stream as it is. Other streams keep the meaning of NATS.
+func (m *Machine) refuseReusedID(r *Result) {
+	if r.Differs && m.cfg.IsCapture() {
+		*r = Result{Kind: r.Kind, Refused: ErrReusedID}
+	}
+}
+
 // Reuses reports whether the stream knows the ID in header from a message with another payload.
 func (m *Machine) Reuses(subj string, header, data []byte) bool {
 	return m.differs(parseHeaders(header).msgID, content{subj, data})

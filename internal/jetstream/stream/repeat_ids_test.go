@@ -94,7 +94,12 @@ func playRepeat(t *testing.T, m *Machine, now *int64, step string) (problem stri
 		*now += int64(d)
 	default:
 		_, known := m.Known(subj, header(HeaderMsgID, id), []byte(payload), *now)
+		reuses := m.Reuses(subj, header(HeaderMsgID, id), []byte(payload))
 		r := apply(t, m, pub(*now, subj, payload, HeaderMsgID, id))
+		if refused := r.Refused == ErrReusedID; refused != (known && reuses && m.cfg.IsCapture()) {
+			return "is wrongly refused or acknowledged"
+		}
+		r.Duplicate = r.Duplicate || r.Refused == ErrReusedID
 		switch {
 		case known != r.Duplicate:
 			return "is judged differently before and in the log"

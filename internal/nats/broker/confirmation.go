@@ -100,6 +100,7 @@ type Lack struct {
 	Stream accounts.StreamID
 	Cause  Cause
 	Reason string // for the log
+	Remote bool   // the stream lies beyond the link
 
 	subject string              // see target
 	taken   []string            // see Confirmation.noteTaken
@@ -291,6 +292,9 @@ func (r *Confirmation) finish() {
 	r.Done(r.lacks)
 }
 
+// IsRetry reports whether the stream has refused the message before. p may be nil.
+func (p *Part) IsRetry() bool { return p != nil && len(p.r.Only) > 0 }
+
 // Producer returns the producer of the message. Its name is empty if there is none.
 func (p *Part) Producer() Producer {
 	if p == nil {
@@ -325,7 +329,7 @@ func (p *Part) Fail(cause Cause, reason string) {
 	if p != nil {
 		p.r.mu.Lock()
 		p.settle()
-		p.r.lacks = append(p.r.lacks, Lack{Stream: p.stream, Cause: cause, Reason: reason, subject: p.subject, sent: p.sent || p.r.wasSent(p.target)})
+		p.r.lacks = append(p.r.lacks, Lack{Stream: p.stream, Cause: cause, Reason: reason, Remote: p.remote, subject: p.subject, sent: p.sent || p.r.wasSent(p.target)})
 		p.r.finish()
 	}
 }

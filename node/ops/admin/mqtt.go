@@ -84,7 +84,7 @@ func (m *MQTT) HeldText() string {
 	if m.Held == 1 {
 		plural = ""
 	}
-	return fmt.Sprintf("%d MQTT message%s cannot be acknowledged until a stream has room or is back", m.Held, plural)
+	return fmt.Sprintf("%d MQTT message%s cannot be acknowledged until a stream takes them", m.Held, plural)
 }
 
 func (m *MQTT) conditions(imports []imports.Status) (list health.List) {

@@ -204,6 +204,11 @@ func (r *Rights) MayPublish(subject []byte) bool {
 	return r.permits(subject, &r.own.write, &r.patterns.write)
 }
 
+// Denies reports whether a line `deny` names the subject.
+func (r *Rights) Denies(subject []byte) bool {
+	return r.own.deny.match(subject) || r.patterns.deny.match(subject)
+}
+
 // MayReceive reports whether the client may get a message on subject.
 func (r *Rights) MayReceive(subject []byte) bool {
 	if isReply(subject) {
