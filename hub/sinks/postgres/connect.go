@@ -60,7 +60,7 @@ var wrongFormat = lazyregexp.New(`to (parse|decode|decrypt|load cert|add CA)`)
 // checkEnvironment refuses the variables that stand for unsupported parameters. pgconn ignores them.
 func checkEnvironment() error {
 	for _, key := range unsupported {
-		name := "PG" + strings.ToUpper(strings.ReplaceAll(key, "_", ""))
+		name := variableOf(key)
 		if value := os.Getenv(name); value != "" && value != "0" {
 			return fmt.Errorf("sinks do not support %s; remove it from the hub's environment, and use the URL's host and sslmode", name)
 		}
@@ -81,6 +81,9 @@ func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 		return nil, fmt.Errorf("the URL's parameter %s is empty; give it a value, or remove it", m[1])
 	}
 	c, err := parseConfig(url)
+	if err == nil && isFar(c) {
+		c, err = parseConfig(secured(url))
+	}
 	if err != nil {
 		return nil, withoutURL(err)
 	}
@@ -118,6 +121,33 @@ func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 	}
 	return c, nil
 }
+
+// isFar reports whether one of the servers is on another machine.
+func isFar(c *pgconn.Config) bool {
+	far := func(host string) bool { return !strings.HasPrefix(host, "/") && !network.IsLoopback(host) }
+	return far(c.Host) || slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return far(f.Host) })
+}
+
+// secured returns a URL that demands TLS, unless it or the environment has chosen a mode. Without a certificate on
+// either side, the server must also prove by SCRAM that it knows the password, and ends this very connection. TLS
+// alone would give the password to any server that asks.
+func secured(url string) string {
+	server, query, _ := strings.Cut(url, "?")
+	given := func(key string) bool {
+		return strings.Contains("&"+query, "&"+key+"=") || os.Getenv(variableOf(key)) != ""
+	}
+	if given("sslmode") || given("service") {
+		return url
+	}
+	added := "sslmode=require"
+	if !slices.ContainsFunc([]string{"channel_binding", "sslrootcert", "sslcert"}, given) {
+		added += "&channel_binding=require"
+	}
+	return strings.TrimSuffix(server+"?"+added+"&"+query, "&")
+}
+
+// variableOf returns the environment variable that stands for a parameter.
+func variableOf(key string) string { return "PG" + strings.ToUpper(strings.ReplaceAll(key, "_", "")) }
 
 // unknownParameter names the key, unless it may be a part of a password.
 func unknownParameter(url, key string) error {

@@ -1,11 +1,13 @@
 package postgres
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -15,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/base/network"
 	"petiole/internal/testkit/pgtest"
 )
 
@@ -120,8 +123,23 @@ func (f fixture) certificate(ip string, alternatives ...net.IP) string {
 	return path
 }
 
+// nearby finds every host on this machine.
+type nearby struct{ network.Network }
+
+func (nearby) LookupHost(context.Context, string) ([]string, error) {
+	return []string{"127.0.0.1"}, nil
+}
+
+// loginFar logs in as if the server were on another machine.
+func (f fixture) loginFar(query string) error {
+	far := strings.Replace(f.server.URL("shop"), "127.0.0.1", "db.test", 1)
+	return f.writer(Options{URL: far + query, Table: "logins", Network: nearby{network.System}}).open()
+}
+
 func testTLS(f fixture) {
 	mode := f.server.URL("shop") + "?sslmode="
+	wantError(f, f.loginFar(""), "ssl = on", "sslmode=disable")
+	must(f, f.loginFar("?sslmode=disable"))
 	wantError(f, f.login(mode+"require"), "ssl = on")
 	wantError(f, f.login(mode+"prefer&channel_binding=require"), "change the URL's channel_binding")
 	onlyTLS, err := f.server.WriteFile("hba", []byte("local all all trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n"))
@@ -136,6 +154,7 @@ func testTLS(f fixture) {
 	for _, m := range []string{"allow", "prefer", "require&channel_binding=require", "verify-full&sslrootcert=" + right} {
 		must(f, f.login(mode+m))
 	}
+	must(f, errors.Join(f.loginFar(""), f.loginFar("?application_name=x")))
 	wantError(f, f.login(mode+"disable"), "pg_hba.conf admits")
 	wantError(f, f.login(mode+"verify-ca&sslrootcert="+other), "sslrootcert")
 	for _, m := range []string{"allow", "prefer"} {
@@ -149,6 +168,12 @@ func testTLS(f fixture) {
 	serve(other)
 	must(f, f.login(mode+"verify-ca&sslrootcert="+other))
 	wantError(f, f.login(mode+"verify-full&sslrootcert="+other), "127.0.0.2", "as its certificate does")
+
+	onlyTLS, err = f.server.WriteFile("impostor", []byte("local all all trust\nhostssl all all 127.0.0.1/32 password\n"))
+	must(f, err)
+	serve(right)
+	wantError(f, f.loginFar(""), "channel binding", "sslmode=require")
+	must(f, errors.Join(f.loginFar("?sslmode=require"), f.loginFar("?sslrootcert="+right)))
 }
 
 func TestCommonName(t *testing.T) {

@@ -246,7 +246,8 @@ func (t *Table) remedy(err error) string {
 	case unfitCertificate().MatchString(err.Error()):
 		return "give the server a new certificate, with SHA-256, a positive serial number and its host in subjectAltName"
 	case strings.Contains(err.Error(), "channel binding"):
-		return "use TLS and let pg_hba.conf demand scram-sha-256, or change the URL's channel_binding"
+		return "use TLS and let pg_hba.conf demand scram-sha-256, or name the server's CA with sslrootcert; " +
+			"if you trust the network, as behind a pooler, write sslmode=require, or change the URL's channel_binding"
 	case strings.Contains(err.Error(), "sslcertmode"):
 		return "set ssl_ca_file at the server and give sslcert and sslkey, or change the URL's sslcertmode"
 	case strings.Contains(err.Error(), "x509: "):
@@ -256,7 +257,7 @@ func (t *Table) remedy(err error) string {
 	case strings.Contains(err.Error(), "require_auth"):
 		return "let pg_hba.conf demand that method, or change the URL's require_auth"
 	case !unreachable && strings.HasSuffix(err.Error(), "refused TLS connection"): // no later attempt got further
-		return "set ssl = on at the server, or change the URL's sslmode"
+		return "set ssl = on at the server; if you trust the network, write sslmode=disable in the URL"
 	case connecting && strings.Contains(err.Error(), "tls: "):
 		return "see the database's log; the server must offer TLS 1.2 or later with ECDHE, and trust the CA of any sslcert"
 	case connecting || unreachable || errors.Is(err, io.ErrUnexpectedEOF):
