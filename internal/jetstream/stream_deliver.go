@@ -63,12 +63,12 @@ func (s *Stream) DeliverCursor() (service.Cursor, error) {
 }
 
 // SessionRoom is [service.Sessions.Room]. It reports false unless this node leads the account's queue.
-func (e *Engine) SessionRoom(account string, subjects []string) (service.Room, bool) {
+func (e *Engine) SessionRoom(account string, subjects, patterns []string) (service.Room, bool) {
 	q, err := e.queue(account)
 	if err != nil {
 		return service.Room{}, false
 	}
-	return q.Room(subjects), true
+	return q.Room(subjects, patterns), true
 }
 
 // AbsentSession is [service.Sessions.Absent]. It returns "" unless this node leads the account's queue.

@@ -18,6 +18,8 @@ type Query struct {
 	Subjects map[string][]string `json:"subjects"` // of the batch, by account
 	// Absentees asks for [service.Room.Awaited].
 	Absentees bool `json:"absentees,omitempty"`
+	// Patterns are all that the deliverer publishes in the stream's account. They ask for [service.Room.Listened].
+	Patterns []string `json:"patterns,omitempty"`
 }
 
 // Answer is a node's response to a [Query].
@@ -35,17 +37,22 @@ func fullRoom() service.Room { return service.Room{Msgs: 1024, Bytes: 1 << 20} }
 
 func narrow(a, b service.Room) service.Room {
 	return service.Room{
-		Slow:    cmp.Or(a.Slow, b.Slow),
-		Msgs:    min(a.Msgs, b.Msgs),
-		Bytes:   min(a.Bytes, b.Bytes),
-		Heard:   a.Heard || b.Heard,
-		Awaited: a.Awaited || b.Awaited,
+		Slow:     cmp.Or(a.Slow, b.Slow),
+		Msgs:     min(a.Msgs, b.Msgs),
+		Bytes:    min(a.Bytes, b.Bytes),
+		Heard:    a.Heard || b.Heard,
+		Awaited:  a.Awaited || b.Awaited,
+		Away:     cmp.Or(a.Away, b.Away),
+		Listened: a.Listened || b.Listened,
 	}
 }
 
 // AnswerForClients is [Set.Answer] for a node without JetStream.
 func AnswerForClients(b *broker.Server, q *Query) Answer {
 	a := Answer{Room: fullRoom(), Node: b.Name()}
+	if acc, _ := b.Lookup(q.Stream.Account); acc != nil {
+		a.Listened = acc.HasListener(q.Patterns)
+	}
 	for account, subjects := range q.Subjects {
 		if acc, _ := b.Lookup(account); acc != nil && a.Slow == "" {
 			a.Slow = acc.SlowSubscriber(subjects, service.StuckAfter)
@@ -59,7 +66,7 @@ func AnswerForClients(b *broker.Server, q *Query) Answer {
 func (s *Set) Answer(q *Query) Answer {
 	a := AnswerForClients(s.o.Broker, q)
 	for account, subjects := range q.Subjects {
-		if room, ok := s.o.Engine.SessionRoom(account, subjects); ok {
+		if room, ok := s.o.Engine.SessionRoom(account, subjects, q.Patterns); ok {
 			room.Awaited = q.Absentees && s.o.Engine.AbsentSession(account, subjects) != ""
 			a.Room = narrow(room, a.Room)
 			a.Queues = append(a.Queues, account)
@@ -81,6 +88,9 @@ const returnWithin = 150 * time.Second
 func (d *deliverer) askRoom(ctx context.Context, spec *Spec, b *batch) error {
 	subjects := b.subjects()
 	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects), Absentees: spec.CheckBridges != nil}
+	if d.room.Away != "" {
+		q.Patterns = slices.Concat(spec.Subjects, subjects) // a mapping may lead elsewhere
+	}
 	room := d.set.Answer(q).Room
 	differs := ""
 	if spec.AskNodes != nil {
@@ -95,6 +105,9 @@ func (d *deliverer) askRoom(ctx context.Context, spec *Spec, b *batch) error {
 				differs = a.Node
 			}
 		}
+	}
+	if atHub := spec.Edge == ""; atHub && !room.Listened { // the messages can wait in the stream at nobody's cost
+		room.Slow = cmp.Or(room.Slow, room.Away)
 	}
 	if room.Heard {
 		d.term.awaitsReturn = false

@@ -125,7 +125,7 @@ func (s *Set) Conditions() (list health.List) {
 			list.Add(condition(health.DeliveryFailing, d.id, "has another `deliver` at node %s, which may become its leader: give all nodes the same, and reload", node))
 		}
 		if client := d.paused.after(pausedAfter); client != "" {
-			list.Add(condition(health.DeliveryPaused, d.id, "has waited five minutes to deliver to %s: make that read faster, or end its subscription", client))
+			list.Add(condition(health.DeliveryPaused, d.id, "has waited five minutes to deliver to %s: let that connect and read, or end its subscription", client))
 		}
 		list = append(list, d.bridgeNotes()...)
 		if at, ok := d.wentBack(); ok {

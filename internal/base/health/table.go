@@ -483,7 +483,7 @@ var (
 	})
 	DeliveryPaused = define(Kind{
 		Code: "delivery_paused", Severity: Warning,
-		Title: "A stream with the setting `deliver` has waited five minutes for a slow subscriber", Remedy: "Check the client that `{status}` names.",
+		Title: "A stream with the setting `deliver` has waited five minutes for a slow or absent subscriber", Remedy: "Check the client that `{status}` names.",
 	})
 	DeliveryLost = define(Kind{
 		Code: "delivery_lost", Severity: Warning, Lasts: Day, Traits: Loss,

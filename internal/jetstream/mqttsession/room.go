@@ -50,6 +50,16 @@ func (m *Machine) Absent(subjects []string) (clientID string) {
 	return clientID
 }
 
+// HasListener reports whether a connected session wants some subject of the patterns.
+func (m *Machine) HasListener(patterns []string) bool {
+	for _, b := range m.backlogs {
+		if len(b.online) > 0 && subject.AnyOverlap(b.subjects, patterns) {
+			return true
+		}
+	}
+	return false
+}
+
 // backlogsFor returns the backlogs that may get messages on the subjects.
 func (m *Machine) backlogsFor(subjects []string) map[*backlog]struct{} {
 	found := map[*backlog]struct{}{}

@@ -25,10 +25,14 @@ type Room struct {
 	Heard bool `json:"heard,omitempty"`
 	// Awaited says that a disconnected session subscribes, if the question has asked for that.
 	Awaited bool `json:"awaited,omitempty"`
+	// Away names a disconnected session that further batches would overflow.
+	Away string `json:"away,omitempty"`
+	// Listened says that a connected subscriber wants some subject of the question's patterns.
+	Listened bool `json:"listened,omitempty"`
 }
 
-// Room judges the sessions that subscribe to the subjects.
-func (q *Sessions) Room(subjects []string) Room {
+// Room judges the sessions that subscribe to the subjects. patterns may be nil.
+func (q *Sessions) Room(subjects, patterns []string) Room {
 	q.r.Lock()
 	defer q.r.Unlock()
 	cfg := q.r.Config()
@@ -36,8 +40,13 @@ func (q *Sessions) Room(subjects []string) Room {
 	if q.env.Space.Full.Load() && q.r.Store.State().Msgs > 0 { // each new message would displace an old one
 		room.Slow = "the queue of MQTT on a full disk"
 	}
+	room.Listened = patterns != nil && q.m.HasListener(patterns)
 	for s, full := range q.m.Readers(subjects) {
-		room.Heard = room.Heard || q.conns[s.ClientID] != nil
+		connected := q.conns[s.ClientID] != nil
+		room.Heard = room.Heard || connected
+		if full && !connected {
+			room.Away = max(room.Away, fmt.Sprintf("the absent MQTT client %q", s.ClientID))
+		}
 		if q.deservesPause(s, full) && room.Slow == "" { // visit all, so that the times of stuck ones run together
 			room.Slow = fmt.Sprintf("MQTT client %q", s.ClientID)
 		}

@@ -154,6 +154,29 @@ func (a *Account) HasSubscriber(subjects []string) bool {
 	})
 }
 
+// HasListener reports whether a client or another cluster may want some subject of the patterns. Inboxes do not count,
+// nor do the other nodes of this cluster, whose interest includes that of absent sessions. What other accounts
+// import cannot be told, and counts.
+func (a *Account) HasListener(patterns []string) (found bool) {
+	listens := func(d destination) bool {
+		switch d := d.(type) {
+		case *clientSub:
+			return !subject.Internal(d.subject)
+		case *LeafSubscription:
+			return !subject.Internal(d.subject)
+		case *PeerSubscription:
+			return d.gateway != nil && !subject.Internal(d.subject)
+		}
+		return false
+	}
+	for _, p := range patterns {
+		a.index.Overlapping(p, func(list []destination) { found = found || slices.ContainsFunc(list, listens) })
+	}
+	imported := func(x *importRoute) bool { return !x.Service && subject.AnyOverlap(patterns, []string{x.subject}) }
+	outlets := a.outRoutes.Load()
+	return found || outlets != nil && slices.ContainsFunc(*outlets, imported)
+}
+
 func slowGroup(members []destination, subj string, patience time.Duration) (slow string) {
 	for _, d := range members {
 		switch name, reads := lagOf(d, subj, patience); {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/base/health"
+	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/mqtttest"
 )
 
@@ -75,6 +76,38 @@ func TestStuckOrAbsentSessionStopsNoOther(t *testing.T) {
 				}
 				w.shows(w.hub, health.MQTTLost, "")
 			})
+		})
+	}
+}
+
+func TestAbsentSessionGetsAllWhileNobodyListens(t *testing.T) {
+	eachHub(t, func(w *world) {
+		w.join(recipe())
+		office := w.up.subscribe("office")
+		office.leave()
+		w.listen(w.hub, "_INBOX.>")
+		sent := w.up.send(500)
+		time.Sleep(5 * time.Minute)
+		w.shows(w.leader("DATA"), health.DeliveryPaused, `absent MQTT client "office"`)
+		office.resume()
+		office.expect(sent)
+		w.well()
+	})
+}
+
+func TestAbandonedSessionStopsNoScreen(t *testing.T) {
+	for _, expiry := range []packet.Properties{nil, mqtttest.Int(packet.SessionExpiry, 60)} {
+		eachHub(t, func(w *world) {
+			w.join(recipe())
+			w.up.subscribe("trial").leave()
+			w.up.send(500)
+			time.Sleep(2 * time.Minute)
+			screen := w.dial(w.hubs[len(w.hubs)-1], mqtttest.Connect{ClientID: "screen", Properties: expiry})
+			screen.Subscribe("+/data/alarm", 1)
+			time.Sleep(30 * time.Second)
+			if left := w.up.status().Waiting; left != 0 {
+				w.T.Errorf("%d messages stand before the screen's", left)
+			}
 		})
 	}
 }
