@@ -137,7 +137,8 @@ func (bs *completenessLogs) judge(now time.Time, edges []fleet.Edge) {
 			}
 			s := bs.standing(now, b, at, listed[at])
 			s.Watched, s.Dialed = bs.opened, dials[[2]string{b.Edge, l.Device}]
-			s.Excused = s.Excused || !departures[l.Device].IsZero()
+			s.Departed = !departures[l.Device].IsZero()
+			s.Excused = s.Excused || s.Departed
 			own := func(o *completeness.Log) bool { return o == b }
 			s.Others = slices.DeleteFunc(slices.Clone(bs.shared[lineID{l.Device, b.Stream}]), own)
 			b.Judge(now, l, &s)

@@ -179,6 +179,7 @@ type Standing struct {
 	Watched   time.Time
 	Dialed    time.Time // its latest refused dial
 	Excused   bool      // its gap needs no alarm: it is forgotten, or has joined another cluster
+	Departed  bool      // it has joined another cluster
 	// SignOff accepts its time up to Out, if it has left empty before that sign-off.
 	SignOff SignOff
 	// Others has the logs of the same stream in which it has a line under another name or account.
@@ -197,6 +198,9 @@ type Standing struct {
 //
 // If the successor joined only at 11:00, the stop at 09:20 would be too early for a final report, and leave a gap.
 func (b *Log) Judge(now time.Time, l *Line, s *Standing) {
+	if s.Departed {
+		b.noteLeft(l)
+	}
 	now, l.collected = Stamp(now), s.Collected
 	if l.Out.IsZero() != s.Out.IsZero() {
 		l.Out, l.Invited = Stamp(s.Out), Stamp(s.Invited)

@@ -39,6 +39,8 @@ type losses struct {
 	Reused    uint64           `json:"reused,omitempty"`
 	Uncounted time.Time        `json:"uncounted,omitzero"`
 	Unknown   bool             `json:"unknown,omitempty"` // a count is only a lower bound
+	// Left says that the computer has since joined another region.
+	Left bool `json:"left,omitempty"`
 }
 
 // ran reports whether the computer has ever reported the export.
@@ -125,6 +127,17 @@ func (b *Log) count(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export)
 	l.Stored = stored
 }
 
+// noteLeft marks the ledgers of a computer that has joined another region.
+func (b *Log) noteLeft(l *Line) {
+	for key, was := range l.Losses {
+		if !was.Left {
+			was.Left = true
+			l.Losses[key] = was
+			b.Touch(Event)
+		}
+	}
+}
+
 // compare handles the changes of one ledger.
 func (b *Log) compare(now time.Time, l *Line, x *fleet.Export) {
 	was, known := l.Losses[x.Key]
@@ -132,7 +145,7 @@ func (b *Log) compare(now time.Time, l *Line, x *fleet.Export) {
 		was = b.inherited(l, x)
 	}
 	is := lossesOf(x, time.Time{})
-	if known && is.equal(was) {
+	if known && !was.Left && is.equal(was) {
 		return
 	}
 	if l.Losses == nil || !known && len(l.Losses) >= maxLedgers {
@@ -140,7 +153,9 @@ func (b *Log) compare(now time.Time, l *Line, x *fleet.Export) {
 	}
 	l.Losses[x.Key] = is
 	b.Touch(Event)
-	if is.Epoch != was.Epoch {
+	if is.Epoch != was.Epoch && was.Left { // it has begun a new ledger for the other region
+		was = losses{Epoch: is.Epoch}
+	} else if is.Epoch != was.Epoch {
 		b.suspect(now, l, causeOf(fleet.EdgeRestored), nil)
 		return
 	}
