@@ -134,6 +134,7 @@ func (l *listener) linkOptions(tracking <-chan struct{}) link.HubOptions {
 	o := link.HubOptions{
 		Config:    linkConfig(c, a.Broker),
 		Targets:   a.deliver.Answerable(tracker.Guard(l.Targets), l.Live),
+		Delivers:  func(account, stream string) bool { return a.Config().Deliver.Overlaps(account, stream, ">") },
 		Rights:    admission.Rights(a.Config, invitedToken(l.Registry, a.Names)),
 		Devices:   site.Tiered(a.Host, l.Registry.Edges()),
 		Admit:     a.admit,

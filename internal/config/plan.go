@@ -236,7 +236,7 @@ func (c *Config) ClearJoined() {
 // warnOfPlan adds a warning for a typo in the hub's plan. slip may be nil.
 func (c *Config) warnOfPlan(file, key string, typo *input.Typo) {
 	if typo != nil {
-		c.Warnings = append(c.Warnings, &Problem{File: file, Key: key, What: typo.What(), Remedy: typo.Remedy() + " at the hub, with `hub edges set`"})
+		c.Warnings = append(c.Warnings, &Problem{File: file, Key: key, What: typo.What(), Remedy: typo.Remedy() + " in the edge's plan at the hub"})
 	}
 }
 

@@ -5,13 +5,11 @@
 package auth
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/base/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
@@ -81,6 +79,9 @@ func (id *Identity) Remedy(stream string) string {
 	return "add it to the streams of this user at the hub"
 }
 
+// Permit returns advice on how to add a value to a right of an invited edge. key names the right, such as "publish".
+func (id *Identity) Permit(key, value string) string { return id.Grant().permit(key, value) }
+
 // MayWrite reports whether the edge may write the hub's stream.
 func (id *Identity) MayWrite(stream string) bool {
 	if g := id.grant.Load(); g != nil {
@@ -133,14 +134,16 @@ type Grant struct {
 	// Rights are the rights for live subjects, imports and the JetStream API; nil: none.
 	Rights *plan.Rights
 	Token  string // as in [Invited]
-	// Plan, Secrets and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
+	// Plan, Backlogs, Secrets and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
 	Plan     *plan.Plan
+	Backlogs []plan.Backlog
 	Secrets  logins.Secrets
 	Outdated bool
 	Swap     Swap
 
 	exports   []invite.Export // the invitation's exports
-	collected bool            // see [Identity.Collected]
+	permit    func(key, value string) string
+	collected bool // see [Identity.Collected]
 }
 
 // Invited is an edge's entry in the hub's registry.
@@ -155,6 +158,10 @@ type Invited struct {
 	// nothing.
 	Rights *plan.Rights
 	Plan   *plan.Plan // the plan that the hub sends to the edge; nil: none
+	// Backlogs has the subjects that earlier plans have exported.
+	Backlogs []plan.Backlog
+	// Permit is [Identity.Permit].
+	Permit func(key, value string) string
 	// Secrets give the plan's clients their passwords. Without them, the edge keeps those that it has.
 	Secrets logins.Secrets
 	// Outdated says that Plan has settings that an edge would lack if it takes no plans.
@@ -169,7 +176,7 @@ func (i *Invited) grant() *Grant {
 	withheld := func(stream string) bool { return collected && plan.HasKeys(stream) }
 	return &Grant{
 		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Secrets: i.Secrets, Outdated: i.Outdated, Token: i.Token,
-		Expires: i.CollectUntil, collected: collected, Swap: i.Swap,
+		Expires: i.CollectUntil, collected: collected, Swap: i.Swap, Backlogs: i.Backlogs, permit: i.Permit,
 		MayWrite: func(stream string) (bool, bool) {
 			return may.MayWrite(stream) && !withheld(stream), may.MayWriteByName(stream)
 		},
@@ -177,7 +184,7 @@ func (i *Invited) grant() *Grant {
 			if withheld(stream) {
 				return "an old computer exports no buckets, so put its keys at the new one"
 			}
-			return fmt.Sprintf("permit it at the hub with `hub edges set %s --streams %s`", escape.ShellWord(i.Name), escape.ShellWord(stream))
+			return i.Permit("streams", stream)
 		},
 	}
 }

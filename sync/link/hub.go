@@ -29,6 +29,8 @@ type HubOptions struct {
 	Config   HubConfig
 	Targets  transfer.Targets
 	Software string // the program's version
+	// Delivers is [transfer.ReceiverOptions.Delivers].
+	Delivers func(account, stream string) bool
 	// Login authorizes an edge with a JWT (nil: all are refused). It is called again by
 	// [Hub.Review], and when the Grant expires. Its error is sent to the edge.
 	Login func(context.Context, *auth.JWTLogin) (*auth.Grant, error)

@@ -60,7 +60,7 @@ func (b *book) set(fn func()) {
 
 // invite restarts the hub with one unused invitation.
 func (r *rig) invite(t *testing.T) *book {
-	b := &book{secret: "s3cret", who: auth.Invited{Name: "store-1", Streams: []string{"PLANT"}}}
+	b := &book{secret: "s3cret", who: auth.Invited{Name: "store-1", Streams: []string{"PLANT"}, Permit: func(key, value string) string { return "add " + value + " to " + key }}}
 	r.prepareHub(t, func(o *HubOptions) { o.Devices = b })
 	return b
 }
@@ -123,7 +123,7 @@ func TestJoin(t *testing.T) {
 		testwait.Until(t, "export refused", func() bool {
 			// Look for the reason in the log, because the next refusal soon replaces it in the
 			// status.
-			return e.Status().Exports[0].Failing && log.Count("hub edges set store-1 --streams PLANT") > 0
+			return e.Status().Exports[0].Failing && log.Count("add PLANT to streams") > 0
 		})
 		b.set(func() { b.why = errors.New("shut out") })
 		r.hub.Review()

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"petiole/hub/fleet/ingest"
-	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/nats/access/accounts"
 )
@@ -47,7 +46,7 @@ func (m *Member) CheckMove(ctx context.Context, account, stream string) error {
 	}
 	remedy := "name the stream in the `streams` or the JWT of its login, and let it link; `hub edges forget` removes an edge that is gone"
 	if d, _ := m.Registry.Find(cut[0].ID); d != nil {
-		remedy = fmt.Sprintf("name the stream with `hub edges set %s --streams %s`", escape.ShellWord(d.Name), escape.ShellWord(stream))
+		remedy = m.Registry.Permit(d.Name, "streams", stream)
 	}
 	return fmt.Errorf("%s stream %s by a wildcard right, which reaches no other cluster: %s", who, stream, remedy)
 }

@@ -60,7 +60,7 @@ func (s *state) withoutDefaults(now time.Time) (changes []Entry) {
 		if !t.Same(&before.Plan) {
 			t.Touch(t.Changed) // a restored hub's plan must stay older than an edge's newer one
 			event.add(t.Name, t.ChangesFrom(&before)...)
-			changes = append(changes, s.store(t))
+			changes = append(changes, s.store(t, now))
 		}
 	}
 	return slices.Concat(changes, []Entry{{groupsKey, pack(file)}}, s.record(now, event))

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
 )
@@ -28,6 +29,15 @@ func (r *Registry) Fleet() ([]Group, []Target) {
 
 // Groups returns the stored groups.
 func (r *Registry) Groups() []Group { return r.state.Load().fleet.groups }
+
+// Permit returns advice on how to add a value to one of an edge's rights. key names the right, such as "publish".
+// An edge of a group gets it there, or the next `fleet apply` would find a difference.
+func (r *Registry) Permit(name, key, value string) string {
+	if GroupFinder(r.Groups(), []Target{{Name: name}})(name) >= 0 {
+		return fmt.Sprintf("add %.256q to `%s` in the edge's group of the fleet file, and run `hub fleet apply`", value, key)
+	}
+	return fmt.Sprintf("permit it at the hub with `hub edges set %s --%s %s`", escape.ShellWord(name), key, escape.ShellWord(value))
+}
 
 // SameGroups reports whether two lists of groups give the same edges the same rights.
 func SameGroups(a, b []Group) bool {

@@ -39,8 +39,9 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 	}
 	i := &auth.Invited{
 		Name: d.Name, Token: d.Token, Account: d.Account, Streams: d.Streams, Exports: plan.WithUnreduced(d.Exports),
-		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(),
+		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(), Backlogs: d.Backlogs,
 	}
+	i.Permit = func(key, value string) string { return e.b.Permit(i.Name, key, value) }
 	if len(d.Former) > 0 {
 		i.Swap = auth.Swap{Joined: d.Joined, Old: d.Key != h.Key}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/waves"
 	"petiole/node/ops/admin"
 	"petiole/sync/auth"
@@ -34,6 +35,8 @@ type Device struct {
 	SignOff    DeviceSignOff `json:"sign_off,omitzero"` // the latest, for this device or a former one
 	// Away is set if the device was replaced, and has joined again.
 	Away auth.Absence `json:"away,omitzero"`
+	// Backlogs has the subjects that its plans have ceased to export.
+	Backlogs []plan.Backlog `json:"backlogs,omitempty"`
 }
 
 // maxFormer is how many public keys of replaced devices are kept for one edge, so that those
@@ -274,6 +277,7 @@ func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry 
 	before := s.devices.get(i.Name)
 	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Site: site, Collection: before.collectionAfter(key, now)}
 	d.Away = before.absenceOf(key, i.Unlinked, now)
+	d.Backlogs = plan.BacklogsAfter(before.Backlogs, before.Exports, d.Exports, now)
 	d.retire(&before, i.Retirement)
 	if before.Key != "" && before.Key != key {
 		d.Former = append([]string{before.Key}, d.Former...)

@@ -156,7 +156,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		p.Updates = append(p.Updates, result)
 		if result.Changed {
 			event.add(t.Name, result.Changes()...)
-			changes = append(changes, s.store(result.Target))
+			changes = append(changes, s.store(result.Target, p.Time))
 			changes = append(changes, s.storeRemovals(u, &result)...)
 		}
 	}
@@ -202,13 +202,14 @@ func (r *Registry) checkEdit(u *Update, t *Target, next *Rights, tokens tokens, 
 }
 
 // store returns the change that gives an edge or an invitation the rights in t.
-func (s *state) store(t Target) Entry {
+func (s *state) store(t Target, now time.Time) Entry {
 	if t.hash != "" {
 		i := s.invitations.get(t.hash)
 		i.Rights = t.Rights
 		return entry(invitationKey+t.hash, i)
 	}
 	d := s.devices.get(t.Name)
+	d.Backlogs = plan.BacklogsAfter(d.Backlogs, d.Exports, t.Exports, now)
 	d.Rights = t.Rights
 	return entry(deviceKey+t.Name, d)
 }

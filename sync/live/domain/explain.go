@@ -13,7 +13,7 @@ import (
 
 // This file explains, for the `why` command, the requests to the JetStream of the other end.
 
-const refusedHubAPI = "the edge's clients may not use the hub's JetStream; set `--hub-api` at the hub, or `link { hub_api: true }` at the edge"
+const refusedHubAPI = "the edge's clients may not use the hub's JetStream; set `hub_api` in its plan at the hub, or `link { hub_api: true }` at the edge"
 
 // CutDomain splits the subject $JS.DOMAIN.API.OP.
 func CutDomain(subj string) (domain, op string, ok bool) {

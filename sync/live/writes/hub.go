@@ -23,7 +23,7 @@ func MissingRight(r *plan.Rights, subj []byte) string {
 }
 
 func noRightTo(subj []byte) string {
-	return fmt.Sprintf("the hub does not permit this edge to publish to %.256q: permit it there with `hub edges set --publish`, or in the login's permissions or JWT", subj)
+	return fmt.Sprintf("the hub does not permit this edge to publish to %.256q: add that to the right `publish` of its group in the fleet file, its invitation, its login or its JWT", subj)
 }
 
 // Decode fills m from an edge's write to an import. It returns the reason to refuse the write,

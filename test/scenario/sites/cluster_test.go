@@ -370,7 +370,7 @@ func TestClusterNamesWhatItLacks(t *testing.T) {
 			Imports: []plan.Import{{Stream: "JOBS"}},
 			Live:    []plan.Live{{Up: "pos.sale"}, {Up: "alarm.>"}},
 		}}}))
-		for _, reason := range []string{"without `except`", "grant --read JOBS", `live messages on "pos.>"`, "does not carry manage"} {
+		for _, reason := range []string{"without `except`", "the right `read` for JOBS", `live messages on "pos.>"`, "does not carry manage"} {
 			s.shows("the refusals", reason, func() any { return s.row().Plan.Refused })
 		}
 		if n := len(s.row().Plan.Refused); n != 4 {
