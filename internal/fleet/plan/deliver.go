@@ -10,7 +10,7 @@ import (
 	"petiole/internal/nats/access/guard"
 )
 
-// This file has the rules for imports that deliver.
+// This file has the rules for imports and exports that are delivered.
 
 func (i Import) validateDelivery() error {
 	switch {
@@ -46,6 +46,25 @@ func (i Import) CheckDelivery(subjects []string, live []Live) error {
 	for _, s := range subjects {
 		if subject.Overlaps(s, i.Bound()) && !prefixed(s) && !prefixed(i.Bound()) {
 			return fmt.Errorf("the import %q takes the edge's own messages on %.100q to the hub, so subscribers would get two copies; give it a prefix, and a filter that begins with it", i.String(), s)
+		}
+	}
+	return nil
+}
+
+// CheckDelivered returns an error if the entry takes up messages that the hub also delivers from one of the exports.
+// delivers reports whether the hub delivers a subject of a pattern from a stream.
+func (l Live) CheckDelivered(exports []Export, delivers func(stream, pattern string) bool) error {
+	for _, x := range exports {
+		if !l.IsUp() || x.Prefix != l.Prefix || Summarises(x.Reduce) {
+			continue
+		}
+		if len(x.Subjects) == 0 { // only the edge knows the subjects of a whole stream
+			x.Subjects = []string{">"}
+		}
+		for _, both := range subject.Intersection(x.Subjects, []string{l.Up}) {
+			if !subject.Within(both, x.Except) && delivers(x.To, l.ToHub(both)) {
+				return fmt.Errorf("the hub delivers %s from the export to %s, so subscribers would get two copies; remove the entry, or narrow it", l.ToHub(both), x.To)
+			}
 		}
 	}
 	return nil

@@ -205,7 +205,13 @@ func TestSecondCopiesAreRefused(t *testing.T) {
 		p := recipe()
 		p.Exports[0].Subjects = []string{"data.a"}
 		p.Live = []plan.Live{{Up: "data.a", Prefix: "plant"}, {Up: "data.b", Prefix: "plant"}}
+		if _, err := w.hub.Invite("plant", registry.Rights{Plan: p}); err == nil || !strings.Contains(err.Error(), "two copies") {
+			w.T.Errorf("a live entry on delivered subjects: %v", err)
+		}
+		w.reload(withMQTT, w.hub) // the hub may begin to deliver later
 		w.join(p)
+		w.reload(withDeliver, w.hub)
+		time.Sleep(10 * time.Second)
 		sub := w.listen(w.hub, "plant.data.>")
 		w.Must("publish", w.Connect(w.edge).Publish("data.b", []byte("0")))
 		time.Sleep(time.Second)

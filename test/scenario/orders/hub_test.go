@@ -2,12 +2,15 @@ package orders
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/order"
+	"petiole/test/scenario"
 )
 
 func TestOrderEndsAtTheShorterWithin(t *testing.T) {
@@ -33,6 +36,19 @@ func TestOrderEndsAtTheShorterWithin(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEntryMustSuitASiteOrAnEdge(t *testing.T) {
+	run(t, 1, withPlant, func(w *world) {
+		for at, c := range map[*scenario.Machine]struct{ entry, want string }{
+			w.office[0]: {`{ to: "cmd.{user}.>", within: "1h" }`, "hull is a site"},
+			w.plant[0]:  {`{ from: "orders.hull.{name}", within: "1h" }`, "gw1 is no site"},
+		} {
+			if err := w.tryApply(at, c.entry); !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("%s: got %v, want %q", c.entry, err, c.want)
+			}
+		}
+	})
 }
 
 // A cluster imports only buckets. It must say so, and head office must name the order.

@@ -2,6 +2,7 @@ package planning
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,7 +33,7 @@ func CheckRights(r *registry.Rights) error {
 
 // check validates the rights and the account of an edge that is to be invited.
 func (p *Planner) check(name string, r *registry.Rights) error {
-	if err := cmp.Or(CheckRights(r), p.checkImportDeliveries(r)); err != nil {
+	if err := cmp.Or(CheckRights(r), p.checkImportDeliveries(r), p.checkLive(&registry.Rights{}, r)); err != nil {
 		return err
 	}
 	if r.Manage {
@@ -48,10 +49,49 @@ func (p *Planner) check(name string, r *registry.Rights) error {
 
 // checkNext returns an error unless a target can have these rights.
 func (p *Planner) checkNext(t *registry.Target, next *registry.Rights) error {
-	if err := cmp.Or(CheckRights(next), p.checkImportDeliveries(next)); err != nil || !next.Manage || t.Manage {
+	err := cmp.Or(CheckRights(next), p.checkImportDeliveries(next), p.checkLive(&t.Rights, next), p.checkOrders(t, next))
+	if err != nil || !next.Manage || t.Manage {
 		return err
 	}
 	return p.checkDomain(next.TokenOf(t.Name))
+}
+
+// checkLive refuses a live entry that would not be in effect, because the hub delivers its subjects. It lets one pass
+// that was not in effect before, so that an old mistake blocks no other change.
+func (p *Planner) checkLive(before, next *registry.Rights) error {
+	if p.Node == nil { // a file is checked without a hub
+		return nil
+	}
+	delivers := func(stream, pattern string) bool {
+		return p.Node.Config().Deliver.Overlaps(next.Account, stream, pattern)
+	}
+	for _, l := range next.Live {
+		err := l.CheckDelivered(plan.WithUnreduced(next.Exports), delivers)
+		had := slices.ContainsFunc(before.Live, func(b plan.Live) bool { return b.HubSubject() == l.HubSubject() })
+		if err != nil && (!had || l.CheckDelivered(plan.WithUnreduced(before.Exports), delivers) == nil) {
+			return commands.Usage("the live entry %q: %v", l.String(), err)
+		}
+	}
+	return nil
+}
+
+// checkOrders refuses a new entry of orders that is meant for an edge, if the target is a site, and the reverse.
+func (p *Planner) checkOrders(t *registry.Target, next *registry.Rights) error {
+	d, err := p.Registry.Device(t.Name)
+	if joined := err == nil && d.Key == t.Key && t.Key != ""; !joined {
+		return nil
+	}
+	for _, im := range next.OrderImports() {
+		had := slices.ContainsFunc(t.OrderImports(), func(b plan.Import) bool { return b.Stream == im.Stream && b.Orders.To == im.Orders.To })
+		switch {
+		case had:
+		case d.Site && !im.PassesOrders():
+			return commands.Usage("%s is a site, which passes the orders from %s on to its edges: give it a group whose entry has no `to`", t.Name, im.From())
+		case !d.Site && im.PassesOrders():
+			return commands.Usage("%s is no site, so its orders from %s need `to`, such as \"cmd.{user}.>\"", t.Name, im.From())
+		}
+	}
+	return nil
 }
 
 // checkDomain returns an error unless the edge's name can be its JetStream domain.
