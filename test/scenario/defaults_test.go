@@ -164,7 +164,13 @@ func TestPlannedStreamsGrow(t *testing.T) {
 		s.Must("update without a number", err)
 		want("[3 3 1]")
 
-		_, err = office.UpdateStream(&nats.StreamConfig{Name: "SALES", Replicas: 1})
+		for _, name := range []string{"SALES", "NEWS"} {
+			_, err = office.UpdateStream(&nats.StreamConfig{Name: name, Replicas: 1})
+			s.Must("update with a library's default", err)
+		}
+		want("[3 3 1]")
+
+		_, err = office.UpdateStream(&nats.StreamConfig{Name: "SALES", Replicas: 1, Metadata: map[string]string{"petiole.grow": "false"}})
 		s.Must("lower the number", err)
 		want("[1 3 1]")
 		isNoted := func(m *scenario.Machine) bool {

@@ -25,6 +25,7 @@ import (
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -54,6 +55,8 @@ type Options struct {
 	Name    string            // the cluster's name
 	// Find, if set, loads an account that no client of this node has used. It may block.
 	Find func(account string)
+	// Planned, if set, returns the streams that edges are to fill or import.
+	Planned func() map[accounts.StreamID]bool
 	// RecordEvent, if set, counts an event for the check.
 	RecordEvent func(health.Condition)
 }

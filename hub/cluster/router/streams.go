@@ -3,8 +3,10 @@ package router
 import (
 	"context"
 
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/access/accounts"
 )
 
 func (r *request) streamCreate(ctx context.Context) (any, error) {
@@ -49,8 +51,8 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if refused := requests.CheckPedantic(&req.StreamConfig, find); req.Pedantic && refused != nil {
 		return nil, refused
 	}
-	if s := r.o.Cluster.State().Stream(r.acc.Name(), r.Stream); s != nil && s.Grows && req.Replicas == 0 {
-		req.Replicas = s.Config.Replicas // programs update their streams at each start, and this one has asked for no number
+	if s := r.o.Cluster.State().Stream(r.acc.Name(), r.Stream); s != nil && r.keepsReplicas(s, &req.StreamConfig) {
+		req.Replicas = s.Config.Replicas
 	}
 	cfg, refused := requests.NormalizeClustered(requests.KeepMetadata(find(r.Stream), &req.StreamConfig))
 	if refused != nil {
@@ -83,6 +85,17 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	r.acc.tenant.StreamAction(api.StreamUpdatedSubject, r.Stream, api.ActionModified)
 	info, err := r.changed(ctx)
 	return &api.StreamCreateResponse{StreamInfo: info}, err
+}
+
+// keepsReplicas reports whether an update leaves the number of replicas alone. Programs update their streams at each start,
+// and some libraries send 1 if the program names no number. So only [api.MetaGrow] takes a stream that edges need to one replica.
+func (r *request) keepsReplicas(s *meta.Stream, update *api.StreamConfig) bool {
+	if update.Replicas > 1 || update.Replicas == 1 && update.Metadata[api.MetaGrow] == "false" {
+		return false
+	}
+	st := r.leading(s.Account, r.Stream)
+	needed := st != nil && st.Ingests() || r.o.Planned != nil && r.o.Planned()[accounts.StreamID{Account: s.Account, Name: r.Stream}]
+	return needed || s.Grows && update.Replicas == 0
 }
 
 // changed announces a new or updated stream to the other clusters, and returns its info.

@@ -122,10 +122,14 @@ func New(o Options) (*Node, error) {
 		n.Gateway.ServeConfirmations(n.confirmCaptures)
 		pool.ServeClusters(n.Mesh, n.Gateway)
 	}
-	n.router = router.New(router.Options{
+	routing := router.Options{
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,
 		RecordEvent: o.RecordEvent,
-	})
+	}
+	if n.Edges != nil {
+		routing.Planned = n.Edges.Registry.PlannedStreams
+	}
+	n.router = router.New(routing)
 	if n.Gateway != nil {
 		n.Mover = mover.New(mover.Options{
 			Name: o.Mesh.Cluster, Cluster: c, Mesh: n.Mesh, Gateway: n.Gateway, Router: n.router,

@@ -70,7 +70,7 @@ const MetaIngest = "petiole.ingest"
 
 // MetaGrow is a metadata key. The value "true" makes a stream grow to three replicas once there are three
 // suitable nodes. [MetaIngest] does the same. The stream no longer grows after a client has changed its number
-// of replicas.
+// of replicas. An update needs the value "false" to lower a stream that edges fill or import to one replica.
 const MetaGrow = "petiole.grow"
 
 // EdgesBucket is the key-value bucket in which a hub stores the edges' health.
