@@ -46,7 +46,7 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 				return usage("%s needs a secret's file, --user, and shops or --names", cmd.CommandPath())
 			}
 			shops := args[1:]
-			if err := checkTypedNames(cmd, shops, users); err != nil {
+			if err := checkTypedNames(shops, users, force); err != nil {
 				return node.Exit(node.ExitUsage, err)
 			}
 			if namesFile != "" {
@@ -55,7 +55,7 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 					return err
 				}
 				for _, n := range names {
-					if err := registry.CheckName(n.Name); err != nil {
+					if err := checkTypedNames([]string{n.Name}, nil, force); err != nil {
 						return node.Exit(node.ExitData, fmt.Errorf("--names, line %d: %w", n.Line, err))
 					}
 					shops = append(shops, n.Name)
@@ -77,15 +77,17 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 	}
 	c.Flags().StringSliceVar(&users, "user", nil, "the `users`, with commas between them")
 	c.Flags().StringVar(&namesFile, "names", "", "read the shops from this `file`, as \"hub invite\" does")
-	c.Flags().BoolVar(&force, "force", false, "take a weak secret")
+	c.Flags().BoolVar(&force, "force", false, "take a weak secret, or a name with a character that does not show")
 	return c
 }
 
-// checkTypedNames refuses the names that no edge or user can have, and warns of those that differ from what they look like.
-func checkTypedNames(cmd *cobra.Command, shops, users []string) error {
+// checkTypedNames refuses the names that no edge or user can have. Without force, it also refuses those that differ from
+// what they look like, because their passwords would fit nobody.
+func checkTypedNames(shops, users []string, force bool) error {
+	const orForce = "or add --force if that is the name"
 	for _, name := range slices.Concat(shops, users) {
-		if what, remedy := input.Unseen(name); what != "" {
-			warnOfSecret(cmd, fmt.Sprintf("the name %q %s", name, what), remedy)
+		if what, remedy := input.Unseen(name); what != "" && !force {
+			return fmt.Errorf("the name %q %s; %s, %s", name, what, remedy, orForce)
 		}
 	}
 	for _, shop := range shops {
@@ -97,8 +99,8 @@ func checkTypedNames(cmd *cobra.Command, shops, users []string) error {
 		if err := logins.CheckUserName(user); err != nil {
 			return fmt.Errorf("--user: %w", err)
 		}
-		if strings.TrimSpace(user) != user {
-			warnOfSecret(cmd, fmt.Sprintf("the blank is part of the user's name %q", user), "write no blanks around the commas")
+		if strings.TrimSpace(user) != user && !force {
+			return fmt.Errorf("the blank is part of the user's name %q; write no blanks around the commas, %s", user, orForce)
 		}
 	}
 	return nil
