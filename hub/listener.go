@@ -20,6 +20,7 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/broker"
 	"petiole/node"
 	"petiole/node/ops/admin"
@@ -36,7 +37,8 @@ type listener struct {
 	*host.Listener
 	hub      *assembly
 	services []host.LinkService
-	stops    []func() // end what runs beside the links
+	stops    []func()      // end what runs beside the links
+	tracking chan struct{} // is closed when the listener has its scope
 }
 
 // keptForRestart holds what passes from a listener to the next one in a reload, so that live messages wait
@@ -104,8 +106,9 @@ func (a *assembly) newListener() (*listener, error) {
 
 // listen opens the ports, and the scope.
 func (l *listener) listen() (err error) {
-	a, tracking := l.hub, make(chan struct{})
-	o := l.linkOptions(tracking)
+	a := l.hub
+	l.tracking = make(chan struct{})
+	o := l.linkOptions()
 	if l.Hub, err = link.NewHub(o); err != nil {
 		return node.Exit(node.ExitConfig, fmt.Errorf("edges: %w", err))
 	}
@@ -124,12 +127,12 @@ func (l *listener) listen() (err error) {
 		return node.Exit(node.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
 	}
 	a.OpenScope(l.Listener, urls)
-	close(tracking)
+	close(l.tracking)
 	return nil
 }
 
-// linkOptions returns the options of the link. tracking is closed when the listener has its scope.
-func (l *listener) linkOptions(tracking <-chan struct{}) link.HubOptions {
+// linkOptions returns the options of the link.
+func (l *listener) linkOptions() link.HubOptions {
 	a, c := l.hub, l.hub.Config()
 	o := link.HubOptions{
 		Config:    linkConfig(c, a.Broker),
@@ -150,12 +153,10 @@ func (l *listener) linkOptions(tracking <-chan struct{}) link.HubOptions {
 	}
 	o.Config.Clustered, o.Config.Advertises = a.Clustered(), advertises(c.Edges)
 	o.MostUsed = func(ctx context.Context, id *auth.Identity) fleet.Use {
-		select {
-		case <-tracking:
-			return l.Scope.MostUsed(tracker.Hardware{Account: id.Account, Keys: append(l.Registry.Replaced(id.EdgeID), id.EdgeID)})
-		case <-ctx.Done():
+		if !l.awaitScope(ctx) {
 			return fleet.Use{}
 		}
+		return l.Scope.MostUsed(l.hardwareOf(id))
 	}
 	if c.Operator != nil {
 		o.Login = admission.Login(a.Node)
@@ -167,6 +168,31 @@ func (l *listener) linkOptions(tracking <-chan struct{}) link.HubOptions {
 		o.CountOlder, o.Obstacles = m.Edges.CountOlder, m.Edges.Obstacles
 	}
 	return o
+}
+
+// awaitScope reports whether the listener has got its scope before ctx has ended.
+func (l *listener) awaitScope(ctx context.Context) bool {
+	select {
+	case <-l.tracking:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (l *listener) hardwareOf(id *auth.Identity) tracker.Hardware {
+	return tracker.Hardware{Account: id.Account, Keys: append(l.Registry.Replaced(id.EdgeID), id.EdgeID)}
+}
+
+// Floors implements [petiole/sync/imports.Predecessors]. Only an import whose filter names the edge has commands for it.
+// The consumers of another may build state, and need all messages.
+func (l *listener) Floors(ctx context.Context, id *auth.Identity, stream, filter string) fleet.Handover {
+	number := registry.NumberOf(id.Name)
+	named := strings.Contains(filter, id.Token()) || number != "" && strings.Contains(filter, number)
+	if !named || plan.HasKeys(stream) || !l.awaitScope(ctx) {
+		return fleet.Handover{}
+	}
+	return l.Scope.Floors(tracker.FloorQuery{Hardware: l.hardwareOf(id), Stream: stream, Filter: filter})
 }
 
 // admit is [link.HubOptions.Admit].

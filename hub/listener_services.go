@@ -99,7 +99,7 @@ func (l *listener) attach(s *session.Session, id *auth.Identity) {
 	if !id.Collected() {
 		l.Live.Attach(s, id)
 	}
-	l.Imports.Attach(s, id)
+	l.Imports.Attach(s, id, l)
 	if !id.Collected() {
 		for _, service := range l.services {
 			service.Attach(s, id)

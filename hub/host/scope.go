@@ -53,6 +53,7 @@ type Scope interface {
 	explain.Scope
 	impact.Scope
 	MostUsed(tracker.Hardware) fleet.Use
+	Floors(tracker.FloorQuery) fleet.Handover
 	Close()
 }
 

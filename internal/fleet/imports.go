@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/jetstream/api"
+
 	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
@@ -103,25 +105,38 @@ type Resume struct {
 	At    time.Time `json:"at"`
 }
 
+// MaxFloors bounds [ReadProgress.Floors].
+const MaxFloors = 16
+
 // ReadProgress says how far an import's readers have come: its durable consumers, mirrors and sources.
 type ReadProgress struct {
 	First    uint64 `json:"first,omitempty"`    // the lowest sequence with which one has begun since the edge's start
 	Last     uint64 `json:"last,omitempty"`     // the highest sequence that one has got
 	Finished uint64 `json:"finished,omitempty"` // none needs a message up to this sequence
+	// Floors has at most [MaxFloors] of the durable consumers.
+	Floors []api.Floor `json:"floors,omitempty"`
 }
 
 // Reached returns the highest sequence that a reader has got, or that all have skipped.
-func (p ReadProgress) Reached() uint64 { return max(p.Last, p.Finished) }
+func (p ReadProgress) Reached() uint64 {
+	reached := max(p.Last, p.Finished)
+	for _, f := range p.Floors {
+		reached = max(reached, f.Seq)
+	}
+	return reached
+}
 
 // Handover says how far the readers of an import had come on a replaced device, or before the import was removed.
 type Handover struct {
-	Stream   string    `json:"stream"`
-	Device   string    `json:"edge_id"`
-	Seen     time.Time `json:"seen"`               // the last contact with that device, or the removal
-	Noted    time.Time `json:"noted"`              // when the hub last copied these figures
-	Finished uint64    `json:"finished,omitempty"` // as in [ReadProgress], at its last report
-	Through  uint64    `json:"through"`            // the highest sequence that they may have got
-	Repeated uint64    `json:"repeated,omitempty"` // repeats up to this sequence are reported
+	Stream   string      `json:"stream"`
+	Device   string      `json:"edge_id"`
+	Seen     time.Time   `json:"seen"`  // the last contact with that device, or the removal
+	Noted    time.Time   `json:"noted"` // when the hub last copied these figures
+	Filter   string      `json:"filter,omitempty"`
+	Finished uint64      `json:"finished,omitempty"` // as in [ReadProgress], at its last report
+	Floors   []api.Floor `json:"floors,omitempty"`   // likewise
+	Through  uint64      `json:"through"`            // the highest sequence that they may have got
+	Repeated uint64      `json:"repeated,omitempty"` // repeats up to this sequence are reported
 }
 
 // Selection returns the stream's names and the filter.

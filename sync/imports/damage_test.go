@@ -87,7 +87,7 @@ func TestDamageAtTheHub(t *testing.T) {
 				t.Helper()
 				time.Sleep(time.Minute)
 				st := r.edgeFeeds.Status()[0]
-				equal(t, "status", Status{State: st.State, Messages: st.Messages, Kept: st.Kept, Lost: st.Lost}, want)
+				equal(t, "status", [...]any{st.State, st.Messages, st.Kept, st.Lost}, [...]any{want.State, want.Messages, want.Kept, want.Lost})
 			}
 			expect(Status{State: Current, Messages: 3, Kept: 1})
 			r.publish("s.1=4", "s.2=5", "s.3=6")

@@ -146,6 +146,8 @@ func pending(s *jetstream.Stream) (n uint64) {
 func readProgress(s *jetstream.Stream) (p fleet.ReadProgress) {
 	if cfg := s.SharedConfig(); cfg.Import != nil && !cfg.ImportsBucket() {
 		p.First, p.Last, p.Finished = s.Import().ReadProgress()
+		p.Floors = s.Import().Floors()
+		p.Floors = p.Floors[:min(len(p.Floors), fleet.MaxFloors)]
 	}
 	return p
 }

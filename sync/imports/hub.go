@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
@@ -143,9 +141,10 @@ func (h *Hub) Status() (list []HubStatus) {
 
 // hubSession holds the feeds of one connection.
 type hubSession struct {
-	hub *Hub
-	s   *session.Session
-	id  *auth.Identity
+	hub    *Hub
+	s      *session.Session
+	id     *auth.Identity
+	former Predecessors
 
 	announce sync.Once // see onServer
 
@@ -167,9 +166,9 @@ type hubFeed struct {
 	status HubStatus // guarded by hubSession.mu
 }
 
-// Attach registers the service with the session of an edge that has logged in.
-func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
-	e := &hubSession{hub: h, s: s, id: id, resumed: map[string]fleet.Resume{}}
+// Attach registers the service with the session of an edge that has logged in. former may be nil.
+func (h *Hub) Attach(s *session.Session, id *auth.Identity, former Predecessors) {
+	e := &hubSession{hub: h, s: s, id: id, former: former, resumed: map[string]fleet.Resume{}}
 	id.OnRights(e.review)
 	s.Register(session.Service{
 		Feature: frame.FeatureFeed,
@@ -340,9 +339,9 @@ func (e *hubSession) authorize(f *hubFeed) {
 	}
 	for _, filter := range filters {
 		if !e.id.Rights().MayRead(f.req.Stream, filter) {
-			remedy := "permit it there with `hub edges set --read`, or in the login's read list"
+			remedy := "add it to `read` of this user in the hub's `edges { users }`"
 			if e.id.Invited() {
-				remedy = fmt.Sprintf("permit it there with `hub edges set %s` and `--import` or `--read`", escape.ShellWord(e.id.Name))
+				remedy = e.id.Permit("read", plan.Import{Stream: f.req.Stream, Filter: filter}.String())
 			} else if e.id.Grant() != nil {
 				remedy = "let the user's JWT publish to " + plan.ReadSubject(f.req.Stream, filter) + ", and set `edges { jwt_rights: true }` at the hub"
 			}
@@ -367,6 +366,7 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 	if err := e.s.Window().Await(ctx, urgency); err != nil { // a feed that fails would be requested again and again
 		return err
 	}
+	e.inheritFloors(ctx, f)
 	return e.hub.route(ctx, f.req, f.in, func(frames []byte, p progress) (err error) {
 		e.note(f, p)
 		if len(frames) == 0 {

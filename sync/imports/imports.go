@@ -498,6 +498,8 @@ type Status struct {
 	Emptied  bool   `json:"emptied,omitempty"`  // see [fleet.Import]
 	// SwitchedAt is set for a day; see [api.ImportState].
 	SwitchedAt time.Time `json:"-"`
+	// Floors has those that new consumers have taken within the last day.
+	Floors []api.Floor `json:"floors,omitempty"`
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 
@@ -628,6 +630,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		}
 		s.Lost = recentLoss(visible)
 		s.Kept = state.kept
+		s.Floors = slices.DeleteFunc(slices.Clone(visible.SharedConfig().Import.Local.Floors), func(f api.Floor) bool { return f.Seq == 0 || !isRecent(f.TakenAt) })
 		s.Withheld = visible.SharedConfig().Import.Local.Withheld
 		if local := visible.SharedConfig().Import.Local; isRecent(local.RepeatsAt) {
 			s.Repeats, s.RepeatsAt = local.Repeats, time.Unix(local.RepeatsAt, 0)

@@ -258,6 +258,9 @@ func (f *edgeFeed) configure(g *grant) error {
 	im, _ := listed(settings, f.stream)
 	own := api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg).CopyOf(f.hubStream())
 	own.Import.OrdersWithin = f.ordersWithin(g)
+	if err := f.stream.Import().AddFloors(g.Floors); err != nil {
+		return err
+	}
 	if err := f.stream.Import().SetConfig(own, needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
 		return err
 	}

@@ -235,7 +235,7 @@ func (r *rig) startHub(dir string) {
 		Config:    link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: r.certs}, Users: []auth.User{{Name: "shop", Password: "a"}}},
 		Targets:   linktest.NewTargets(),
 		Rights:    func(*auth.Identity) *plan.Rights { return r.rights.Load() },
-		Services:  []func(*session.Session, *auth.Identity){r.hubFeeds.Attach},
+		Services:  []func(*session.Session, *auth.Identity){func(s *session.Session, id *auth.Identity) { r.hubFeeds.Attach(s, id, nil) }},
 		Transport: r.net,
 	}))
 	check(r.hubLink.Start())

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/fleet"
+
 	"petiole/internal/base/subject"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
@@ -50,6 +52,8 @@ type request struct {
 	Away      auth.Absence `json:"away,omitzero"`
 	Succeeded int64        `json:"succeeded,omitempty"`
 	Collected bool         `json:"collected,omitempty"`
+	// Former has the floors for the grant, and the time at which they held.
+	Former fleet.Handover `json:"former,omitzero"`
 
 	id *auth.Identity // only the edge's node has it; nil for the hub's own request
 }
@@ -166,7 +170,7 @@ func (h *Hub) missing(req *request) error {
 			exists = cmp.Or(c.Leader(req.Account, bucket), c.Home(req.Account, bucket)) != ""
 		}
 		if exists {
-			return frame.Errorf(frame.CodeTarget, noStream+"%q, but a bucket: import %s, and drop this import with `hub edges set EDGE --remove --import %[1]s`", req.Stream, bucket)
+			return frame.Errorf(frame.CodeTarget, noStream+"%q, but a bucket: import %s in its place", req.Stream, bucket)
 		}
 	}
 	remedy := "create it there"
@@ -247,6 +251,10 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 		if !g.Valid && !w.Import && knowsNewest && epochs.Index(w.Epoch) < 0 {
 			g.Shared = sharedByTime(store, s.stream.Lineage(), newest, w.Origin == g.Origin)
 			g.Valid = g.Shared == w.NewestSeq && g.Shared == w.Through && store.Has(g.Shared)
+		}
+		for _, floor := range s.req.Former.Floors { // a stream that was restored or recreated since then uses the sequences again
+			floor.Seq = min(floor.Seq, store.SeqAtTime(s.req.Former.Seen.Add(time.Second).UnixNano())-1)
+			g.Floors = append(g.Floors, floor)
 		}
 		switch {
 		case w.Origin != "" || w.Through > 0:

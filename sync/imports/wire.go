@@ -154,6 +154,8 @@ type grant struct {
 	Away auth.Absence `json:"away,omitzero"`
 	// Succeeded tells an import when its computer has replaced another, in Unix nanoseconds.
 	Succeeded int64 `json:"succeeded,omitempty"`
+	// Floors tells an import how far the consumers of that other computer had come.
+	Floors []api.Floor `json:"floors,omitempty"`
 
 	// Only an import of orders gets these fields.
 	Now          int64         `json:"now,omitempty"`           // the hub's clock, in Unix nanoseconds

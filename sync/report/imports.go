@@ -3,9 +3,11 @@ package report
 import (
 	"fmt"
 	"math/bits"
+	"reflect"
 	"slices"
 
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/internal/display"
 )
 
@@ -14,6 +16,8 @@ import (
 
 // maxImports bounds the number of imports in a report.
 const maxImports = 16
+
+const maxConsumerName = 255
 
 // importReport is what only the edge knows about an import.
 type importReport struct {
@@ -77,7 +81,7 @@ func importsChange(was, is []importReport) int {
 		return streams
 	}
 	switch {
-	case slices.Equal(was, is):
+	case len(was)+len(is) == 0 || reflect.DeepEqual(was, is):
 		return unchanged
 	case slices.Equal(news(was), news(is)):
 		return minor
@@ -93,6 +97,9 @@ func acceptImports(list []importReport) (safe []importReport) {
 		r.Filter = display.Readable(r.Filter)
 		r.Error = display.Readable(r.Error)
 		r.Paused = display.Readable(r.Paused)
+		r.Read.Floors = slices.DeleteFunc(r.Read.Floors[:min(len(r.Read.Floors), fleet.MaxFloors)], func(f api.Floor) bool {
+			return display.Readable(f.Consumer) != f.Consumer || len(f.Consumer) > maxConsumerName
+		})
 		safe = append(safe, r)
 	}
 	return safe

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -52,7 +53,7 @@ func TestImportReportsFit(t *testing.T) {
 func TestImportsOfBothEnds(t *testing.T) {
 	e := fleet.Edge{Imports: []fleet.Import{{Stream: "A", Through: 5, Current: true}}}
 	addImports(&e, acceptImports([]importReport{{Stream: "A", Pending: 2}, {Stream: "B\x1b", Error: "full\n"}, {Stream: "removed", Pending: 1}}))
-	if len(e.Imports) != 2 || e.Imports[0] != (fleet.Import{Stream: "A", Through: 5, Current: true, Pending: 2}) || e.Imports[1] != (fleet.Import{Stream: "B?", Error: "full?"}) {
+	if !reflect.DeepEqual(e.Imports, []fleet.Import{{Stream: "A", Through: 5, Current: true, Pending: 2}, {Stream: "B?", Error: "full?"}}) {
 		t.Errorf("got %+v", e.Imports)
 	}
 }

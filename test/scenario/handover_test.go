@@ -27,6 +27,7 @@ type jobShop struct {
 	edge   *scenario.Machine // the present computer
 	office jetstream.JetStream
 	spares int
+	name   string // of the till's consumer
 }
 
 var (
@@ -37,7 +38,7 @@ var (
 // runJobShop starts with a till that has run the jobs a and b, which have the sequences 2 and 4.
 func runJobShop(t *testing.T, nodes []string, script func(*jobShop)) {
 	scenario.Run(t, 1, func(s *scenario.Site) {
-		j := &jobShop{Site: s, hubs: s.Hubs("", nodes...), edge: s.Edge("", "shop")}
+		j := &jobShop{Site: s, hubs: s.Hubs("", nodes...), edge: s.Edge("", "shop"), name: "till"}
 		j.office = j.connect(j.hubs[0])
 		_, err := j.office.CreateStream(context.Background(), jobsConfig)
 		s.Must("create the stream", err)
@@ -76,7 +77,7 @@ func (j *jobShop) publish(jobs ...string) {
 
 // till creates the till's consumer, as its program does at each start.
 func (j *jobShop) till(m *scenario.Machine, stream string) jetstream.Consumer {
-	c, err := j.connect(m).CreateOrUpdateConsumer(context.Background(), stream, jetstream.ConsumerConfig{Durable: "till"})
+	c, err := j.connect(m).CreateOrUpdateConsumer(context.Background(), stream, jetstream.ConsumerConfig{Durable: j.name})
 	j.Must("create the consumer", err)
 	return c
 }
@@ -145,7 +146,7 @@ func (j *jobShop) resume(want uint64) {
 		j.T.Fatalf("the hub says to continue at %v, want %d", next, want)
 	}
 	j.till(j.edge, "JOBS")
-	_, err = j.Connect(j.edge).Request("$JS.API.CONSUMER.RESET.JOBS.till", fmt.Appendf(nil, `{"seq":%d}`, want), nats.DefaultTimeout)
+	_, err = j.Connect(j.edge).Request("$JS.API.CONSUMER.RESET.JOBS."+j.name, fmt.Appendf(nil, `{"seq":%d}`, want), nats.DefaultTimeout)
 	j.Must("reset", err)
 }
 
@@ -180,7 +181,38 @@ func (j *jobShop) restartHubs() {
 
 func TestJobsAcrossASwap(t *testing.T) {
 	for name, script := range map[string]func(*jobShop){
-		"a new consumer repeats them": func(j *jobShop) {
+		"the till continues, once": func(j *jobShop) {
+			j.edge.PowerCut()
+			j.publish("c")
+			j.restartHubs()
+			j.replace(false)
+			j.edge.PowerCut()
+			j.edge.Start()
+			j.wantRun(j.edge, "JOBS", "c")
+			j.wantRun(j.edge, "JOBS", "")
+			j.wantRun(j.edge, "KV_PRICES", "2.00")
+			st, err := j.edge.Status()
+			j.Must("status", err)
+			if got := st.Imports[0].Floors; len(got) != 1 || got[0].Consumer != "till" || got[0].Seq != 4 {
+				j.T.Errorf("the status names the floors %v", got)
+			}
+			j.wantRepeats("")
+			j.Must("delete", j.connect(j.edge).DeleteConsumer(context.Background(), "JOBS", "till"))
+			j.wantRun(j.edge, "JOBS", "a b c")
+			j.wantRepeats("2 to 4")
+		},
+		"a consumer with a start of its own keeps it": func(j *jobShop) {
+			j.edge.Stop()
+			j.replace(false)
+			own := jetstream.ConsumerConfig{Durable: "till", DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 4}
+			c, err := j.connect(j.edge).CreateConsumer(context.Background(), "JOBS", own)
+			j.Must("create the consumer", err)
+			if n := c.CachedInfo().NumPending; n != 1 {
+				j.T.Errorf("%d jobs are pending, want 1", n)
+			}
+		},
+		"a consumer of another name repeats them": func(j *jobShop) {
+			j.name = "other"
 			j.edge.PowerCut()
 			j.replace(false)
 			j.wantRepeats("")
@@ -204,14 +236,6 @@ func TestJobsAcrossASwap(t *testing.T) {
 			j.publish("c")
 			j.wantRun(j.edge, "QUEUE", "c")
 		},
-		"the consumer continues after a failure": func(j *jobShop) {
-			j.edge.PowerCut()
-			j.publish("c")
-			j.replace(false)
-			j.resume(5)
-			j.wantRun(j.edge, "JOBS", "c")
-			j.wantRun(j.edge, "KV_PRICES", "2.00")
-		},
 		"the last job before a failure is not reported yet": func(j *jobShop) {
 			j.publish("c")
 			for _, node := range j.hubs {
@@ -220,7 +244,6 @@ func TestJobsAcrossASwap(t *testing.T) {
 			j.wantRun(j.edge, "JOBS", "c")
 			j.edge.PowerCut()
 			j.replace(false)
-			j.resume(5)
 			j.wantRun(j.edge, "JOBS", "c")
 			j.wantRepeats("6 to 6")
 		},
@@ -230,7 +253,6 @@ func TestJobsAcrossASwap(t *testing.T) {
 			j.publish("d")
 			j.edge.Stop()
 			j.replace(false)
-			j.resume(7)
 			j.wantRun(j.edge, "JOBS", "d")
 		},
 		"the till moves during a collection": func(j *jobShop) {
@@ -239,7 +261,6 @@ func TestJobsAcrossASwap(t *testing.T) {
 			j.wantRun(old, "JOBS", "c")
 			j.publish("d")
 			j.wantRepeats("")
-			j.resume(7)
 			j.wantRun(j.edge, "JOBS", "d")
 			j.wantRepeats("")
 			old.PowerCut()
@@ -247,7 +268,6 @@ func TestJobsAcrossASwap(t *testing.T) {
 		},
 		"both computers have a till": func(j *jobShop) {
 			old := j.replace(true)
-			j.resume(5)
 			j.publish("c")
 			j.wantRun(j.edge, "JOBS", "c")
 			j.wantRepeats("")
@@ -257,6 +277,7 @@ func TestJobsAcrossASwap(t *testing.T) {
 			j.wantRepeats("6 to 6")
 		},
 		"the operator stops the repeats": func(j *jobShop) {
+			j.name = "other"
 			j.edge.Stop()
 			j.replace(false)
 			_, err := j.till(j.edge, "JOBS").Next()
@@ -269,17 +290,15 @@ func TestJobsAcrossASwap(t *testing.T) {
 				j.edge.Stop()
 				j.replace(false)
 			}
-			j.resume(5)
 			j.publish("c")
 			j.wantRun(j.edge, "JOBS", "c")
 			j.edge.Stop()
 			j.replace(false)
-			j.resume(7)
+			j.wantRun(j.edge, "JOBS", "")
 		},
 		"the old computer returns": func(j *jobShop) {
 			j.edge.Stop()
 			old := j.replace(false)
-			j.resume(5)
 			j.publish("c")
 			j.wantRun(j.edge, "JOBS", "c")
 			j.edge.Stop()
@@ -308,13 +327,13 @@ func TestJobsAcrossASwap(t *testing.T) {
 			j.Must("delete", j.office.DeleteStream(context.Background(), "JOBS"))
 			_, err := j.office.CreateStream(context.Background(), jobsConfig)
 			j.Must("create", err)
+			j.publish("c", "d", "e")
 			j.replace(false)
-			j.publish("c")
-			j.wantRun(j.edge, "JOBS", "c")
+			j.wantRun(j.edge, "JOBS", "c d e")
 		},
 	} {
 		hubs := [][]string{{"hub"}}
-		if effort.Full() || name == "a new consumer repeats them" {
+		if effort.Full() || name == "the till continues, once" {
 			hubs = append(hubs, []string{"a", "b", "c"})
 		}
 		for _, nodes := range hubs {

@@ -242,6 +242,12 @@ func writeLinkRows(row rowWriter, st *admin.Status) {
 			}
 			row("import "+label, "%s", ImportText(&im, time.Now()))
 		}
+		for _, im := range st.Imports {
+			for _, f := range im.Floors {
+				const text = "has begun after sequence %d, as far as it had come on the former computer; for all messages, run `nats consumer reset %s %s --sequence 1`"
+				row("consumer "+f.Consumer, text, f.Seq, cmp.Or(im.As, im.Stream), f.Consumer)
+			}
+		}
 		if st.SharesLog {
 			row("log", "the hub may read it")
 		}

@@ -52,6 +52,13 @@ func (m *Member) serveFleet() {
 		}
 		return tracker.MostUsed(h), nil
 	})
+	serveListener(m, serviceFloors, func(ctx context.Context, l *Listener, q tracker.FloorQuery) (fleet.Handover, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return fleet.Handover{}, err
+		}
+		return tracker.Floors(q), nil
+	})
 	serveListener(m, serviceDamage, func(_ context.Context, l *Listener, n fleet.DamageNotice) (bool, error) {
 		return l.Hub.NotifyDamage(n), nil
 	})
@@ -193,6 +200,12 @@ func blameIsolation(r *fleet.Report) {
 		}
 	}
 	r.Judge()
+}
+
+// Floors is [tracker.Tracker.Floors] for the cluster.
+func (l *Listener) Floors(q tracker.FloorQuery) fleet.Handover {
+	h, _ := callOwner[fleet.Handover](l, serviceFloors, q) // after an error the consumers get all, and the tracker reports that
+	return h
 }
 
 // MostUsed is [tracker.Tracker.MostUsed] for the cluster.

@@ -52,6 +52,7 @@ const (
 	serviceAcknowledge = "edges.acknowledge"
 	serviceAcks        = "edges.acks"
 	serviceUse         = "edges.use"
+	serviceFloors      = "edges.floors"
 	serviceMostUsed    = "edges.most-used"
 	serviceNode        = "edges.node"
 	serviceOlder       = "edges.older"

@@ -111,7 +111,7 @@ func (r *rig) listen(i int) {
 		},
 		Targets: tracker.Guard(m.Node.Edges.Targets), Devices: m.Node.Edges.Registry.Edges(), Obstacles: m.Node.Edges.Obstacles,
 		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
-		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Imports.Attach},
+		Services: []func(*session.Session, *auth.Identity){func(s *session.Session, id *auth.Identity) { m.Node.Edges.Imports.Attach(s, id, nil) }},
 		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
 		Transport: &quic.Transport{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
 			h.sock, err = r.socket(network, addr)

@@ -9,9 +9,8 @@ import (
 	"petiole/internal/fleet/plan"
 )
 
-// An import's consumers stay on a replaced device, and end when the import is removed. New ones start where their
-// clients say, because a program that has lost its state needs all messages again. So the hub tells the operator
-// how far the earlier consumers have come, and reports new ones that get the same messages.
+// An import's consumers stay on a replaced device, and end when the import is removed. So the hub keeps how far they
+// have come, hands their floors to the next device, and reports new consumers that get the same messages.
 
 // handoverTTL is how long a new consumer is taken for the successor of an earlier one.
 const handoverTTL = 30 * health.Day
@@ -66,7 +65,7 @@ func handoversOf(now time.Time, former *fleet.Edge, joined time.Time) []fleet.Ha
 func handoverOf(now time.Time, of *fleet.Edge, im *fleet.Import, exact bool) fleet.Handover {
 	h := fleet.Handover{
 		Stream: im.Stream, Device: of.ID, Seen: of.Seen.Round(0), Noted: now.Round(0),
-		Finished: im.Read.Finished, Through: im.Read.Reached(),
+		Filter: im.Filter, Finished: im.Read.Finished, Floors: im.Read.Floors, Through: im.Read.Reached(),
 	}
 	if !exact && !plan.HasKeys(im.Stream) {
 		h.Through = max(h.Through, im.Through)

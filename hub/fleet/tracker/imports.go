@@ -2,6 +2,7 @@ package tracker
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -218,7 +219,7 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 	}
 	for i := range is.Imports {
 		a, b := &had.Imports[i], &is.Imports[i]
-		consumed := a.Pending != b.Pending || a.Read != b.Read
+		consumed := a.Pending != b.Pending || !reflect.DeepEqual(a.Read, b.Read)
 		moved := a.Through != b.Through || a.Lacks != b.Lacks || consumed || a.Current != b.Current
 		switch {
 		case a.Selection() != b.Selection(), a.Removed != b.Removed, a.Building != b.Building,

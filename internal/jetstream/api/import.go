@@ -106,6 +106,15 @@ type ImportState struct {
 	Approved []string `json:"approved,omitzero"`
 	// Chunks has the subjects of the chunks that recent puts of objects may have left behind.
 	Chunks []string `json:"chunks,omitempty"`
+	// Floors has those of the computer that this one has replaced.
+	Floors []Floor `json:"floors,omitempty"`
+}
+
+// Floor says that a durable consumer needs no message up to a sequence.
+type Floor struct {
+	Consumer string `json:"consumer"`
+	Seq      uint64 `json:"seq"`
+	TakenAt  int64  `json:"taken_at,omitempty"` // when a new consumer has begun after it, in Unix seconds
 }
 
 // AddLost counts n lost messages. The count starts again after a day without a loss.

@@ -123,8 +123,11 @@ func (s *Import) skipCopied(other localCopy, cfg *api.ConsumerConfig) {
 }
 
 // AwaitedThrough returns how far this server's mirrors and sources have copied an earlier stream with
-// the name of the new import s. They would take an import that has less for a restored one.
+// the name of the new import s. They would take an import that has less for a restored one. It also covers the floors.
 func (s *Import) AwaitedThrough() (through uint64) {
+	for _, f := range s.replica.Config().Import.Local.Floors {
+		through = max(through, f.Seq)
+	}
 	for _, c := range s.localCopies() {
 		if pos := c.replica.CopyPosition(c.src); pos.Stop == 0 {
 			through = max(through, pos.Through)

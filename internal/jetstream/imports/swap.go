@@ -2,6 +2,7 @@ package imports
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -157,6 +158,7 @@ func (s *Import) inherit(old *Import, c Continuity) (lost uint64, err error) {
 			local.LeftThrough, local.LeftAt = max(staleThrough(&local), old.replica.Store.State().Last), time.Now().Unix()
 		}
 	}
+	local.Floors = slices.DeleteFunc(slices.Clone(local.Floors), func(f api.Floor) bool { return f.TakenAt == 0 && f.Seq > c.Shared })
 	local.HadMessages = local.Protected && (local.HadMessages || old.replica.Store.State().Msgs > 0)
 	local.Forks = s.forksAfter(old, c, local.Identity)
 	local.Superseded = s.supersededAfter(old.stream)

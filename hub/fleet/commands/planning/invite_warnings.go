@@ -110,8 +110,8 @@ func (p *Planner) oldDeviceWarnings(d *registry.Device, old *fleet.Edge) (warnin
 	}
 	for _, im := range old.Imports {
 		if im.Read.Reached() > 0 {
-			warnings = append(warnings, fmt.Sprintf("the consumers of %s stay on the old computer of %q, and new ones would repeat its messages: "+
-				"after the join, `hub edges show` says where they must start", im.Stream, d.Name))
+			warnings = append(warnings, fmt.Sprintf("the consumers of %s stay on the old computer of %q, and what they process after the join may come again: "+
+				"move their programs right after the join, and compare with `hub edges show`", im.Stream, d.Name))
 		}
 	}
 	if old.SharesLog || old.Reported == nil && p.HasLog(d.Key) {
