@@ -113,6 +113,7 @@ func (n *Node) newBridges(m *mqttService) *bridge.Set {
 		Remove:       m.sessions.Remove,
 		ReadRetained: m.retained.ReadRetained,
 		Record:       n.RecordEvent,
+		Acks:         n.acks,
 		Log:          n.Log,
 	}
 	if n.cluster != nil {

@@ -16,9 +16,6 @@ import (
 	"petiole/internal/nats/topic"
 )
 
-// DefaultBridgeWindow is what mosquitto has in flight by default. AWS IoT Core and Azure Event Grid allow 100.
-const DefaultBridgeWindow = 20
-
 // Bridge connects a persistent session to another MQTT broker.
 type Bridge struct {
 	Name string   // names the session here
@@ -34,10 +31,11 @@ type Bridge struct {
 	Account string // that user's account; never empty
 	Cluster string // the only cluster that runs the bridge; empty without gateways
 
-	Out, In       []string // topic filters
-	Window        int
-	MaxPacketSize int  // of a message to the other broker; 0: unlimited
-	Retain        bool // messages to the other broker keep the flag RETAIN
+	Out, In       []string         // topic filters
+	Shapes        map[string]Shape // by filter of Out; it lacks those that change nothing
+	Window        int              // 0: as the other broker announces
+	MaxPacketSize int              // of a message to the other broker; 0: unlimited
+	Retain        bool             // messages to the other broker keep the flag RETAIN
 
 	at      value
 	program Program
@@ -49,7 +47,7 @@ var bridgeName = lazyregexp.New(`^[A-Za-z0-9_-]{1,64}$`)
 func (m *MQTT) bridges(d *decoder, v value, _ string) {
 	v.hidden = true // an element may be a URL with a password
 	d.list(v, func(item value) {
-		b := Bridge{Name: "main", Window: DefaultBridgeWindow, Retain: true, program: d.program}
+		b := Bridge{Name: "main", Retain: true, program: d.program}
 		b.at = value{file: item.file, line: item.line, key: item.key}
 		if d.cleanBlock(item, b.keys()) && b.check(d, m.Bridges) {
 			m.Bridges = append(m.Bridges, b)
@@ -59,10 +57,6 @@ func (m *MQTT) bridges(d *decoder, v value, _ string) {
 
 func (b *Bridge) keys() []key {
 	const filters = `an MQTT filter such as "+/data/#", or a list of them`
-	validFilter := func(text string) bool {
-		_, err := topic.ParseFilter(text)
-		return err == nil
-	}
 	validProtocol := func(name string) bool { return len(name) <= math.MaxUint8 }
 	return []key{
 		{names: []string{"name"}, accepts: "up to 64 letters, digits, - and _", set: nonEmpty(&b.Name)},
@@ -74,7 +68,7 @@ func (b *Bridge) keys() []key {
 		{names: []string{"client_id"}, accepts: "a client ID", set: nonEmpty(&b.ClientID)},
 		{names: []string{"as"}, accepts: "the name of a user of this server", set: loginKey(&b.As)},
 		{names: []string{"cluster"}, accepts: "the name of a cluster", set: nonEmpty(&b.Cluster)},
-		{names: []string{"out"}, accepts: filters, set: stringsKey(&b.Out, validFilter)},
+		{names: []string{"out"}, accepts: filters + "; each may be a block { topic, to, fields }", set: b.out},
 		{names: []string{"in"}, accepts: filters, set: stringsKey(&b.In, validFilter)},
 		{names: []string{"window"}, accepts: "1 to 1024 messages", set: intKey(&b.Window, 1, 1024)},
 		{names: []string{"max_packet_size"}, accepts: "bytes, 1KB to 256MB", set: intKey(&b.MaxPacketSize, 1000, mqttspec.MaxSize)},
@@ -128,6 +122,10 @@ func (b *Bridge) check(d *decoder, earlier []Bridge) bool {
 		return refuse("only the fleet file fills in {name}", "write the name, use + in a filter, or remove `client_id`")
 	case overlapEachOther(b.In):
 		return refuse("two filters of `in` overlap, so the other broker may send a message twice", "keep one of them, or narrow both")
+	case b.ambiguousOut() != "":
+		return refuse("the filter "+show(b.ambiguousOut())+" has `to` or `fields`, and overlaps another of `out`", "narrow them, so that each topic has one")
+	case subject.AnyOverlap(FilterSubjects(b.In...), FilterSubjects(b.renamedOut()...)):
+		return refuse("`in` overlaps the topics that `to` gives, so messages could circle", "give each direction its own topics")
 	case !sendable:
 		return refuse("user, password or client_id is not valid in MQTT", "use less than 64 KB of UTF-8")
 	case slices.ContainsFunc(earlier, func(o Bridge) bool { return o.Name == b.Name }):

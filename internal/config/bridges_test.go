@@ -35,6 +35,15 @@ func TestBridgeMistakes(t *testing.T) {
 		{`{ ` + to + `out: "{name}/pos/#" }`, "", "fills in {name}"},
 		{`{ ` + to + `out: a, client_id: "shop-{name}" }`, "", "fills in {name}"},
 		{`{ ` + to + `in: ["orders/+/cmd/press/#", "orders/leeds/cmd/#"] }`, "", "two filters of `in` overlap"},
+		{`{ ` + to + `out: { topic: a, feilds: [b] } }`, "", "feilds"},
+		{`{ ` + to + `out: a, fields: [b] }`, "", "fields"},
+		{`{ ` + to + `out: { fields: [b] } }`, "", "needs one `topic`"},
+		{`{ ` + to + `out: { topic: a, fields: [] } }`, "", "`fields` is empty"},
+		{`{ ` + to + `out: { topic: a, fields: ["items.*"] } }`, "", "JSON fields"},
+		{`{ ` + to + `out: { topic: "a/+", to: "b/{3}" } }`, "", "has level 3"},
+		{`{ ` + to + `out: [{ topic: "+/pos/#", fields: [b] }, "york/#"] }`, "", "overlaps another"},
+		{`{ ` + to + `out: [{ topic: a, fields: [b] }, a] }`, "", "overlaps another"},
+		{`{ ` + to + `out: { topic: "a/+", to: "b/{2}" }, in: "b/x" }`, "", "could circle"},
 		{`{ ` + to + `out: a, window: 0 }`, "", "1 to 1024"},
 		{`{ ` + to + `out: a, name: "a b" }`, "", "cannot be the name"},
 		{`{ ` + to + `out: a }, { url: "mqtts://c", out: a }`, "", "two bridges have the name"},
@@ -72,7 +81,7 @@ func TestBridgeDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b := c.Bridges()[0]; b.URL.String() != "mqtts://b:8883" || b.ClientID != "petiole-hub" || b.Window != 20 || !b.Retain {
+	if b := c.Bridges()[0]; b.URL.String() != "mqtts://b:8883" || b.ClientID != "petiole-hub" || !b.Retain {
 		t.Errorf("the bridge is %+v", b)
 	}
 	if !slices.Contains(c.Secrets(), bridgeSecret) {

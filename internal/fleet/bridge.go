@@ -1,6 +1,10 @@
 package fleet
 
-import "petiole/internal/base/health"
+import (
+	"time"
+
+	"petiole/internal/base/health"
+)
 
 // Bridge is the state of a bridge to another MQTT broker.
 type Bridge struct {
@@ -9,6 +13,11 @@ type Bridge struct {
 	ClientID string   `json:"client_id"`
 	Out      []string `json:"out,omitempty"`
 	In       []string `json:"in,omitempty"`
+	// Shapes describes `to` and `fields`. UnseenFields has the paths that no message has had since the last reload.
+	Shapes       []string `json:"shapes,omitempty"`
+	UnseenFields []string `json:"unseen_fields,omitempty"`
+	// Waits has the filters whose messages wait for a subscriber at the other broker.
+	Waits []BridgeWait `json:"waits,omitempty"`
 	// Standby says that another node of the cluster has to dial. Node names it, if it has answered.
 	Standby   bool   `json:"standby,omitempty"`
 	Node      string `json:"node,omitempty"`
@@ -26,13 +35,29 @@ type Bridge struct {
 	Subscribed []string `json:"subscribed,omitempty"`
 }
 
-// Conditions returns the bridge's problem, if it has one.
-func (b *Bridge) Conditions() health.List {
-	if b.Problem == "" {
-		return nil
+// BridgeWait is a filter of `out` for which the other broker has had subscribers, and now has none.
+type BridgeWait struct {
+	Filter string    `json:"filter"`
+	Since  time.Time `json:"since"`
+}
+
+// Object returns the object of the wait's alarm.
+func (w BridgeWait) Object(bridge string) health.Object {
+	object := BridgeObject(bridge)
+	object.Part = w.Filter
+	return object
+}
+
+// Conditions returns the bridge's problems.
+func (b *Bridge) Conditions() (list health.List) {
+	for _, w := range b.Waits {
+		const text = "bridge %s keeps the messages on %q, because %s no longer has a subscriber for them: start that; `ack bridge_failing` ends such waits for good"
+		list.Add(health.BridgeFailing.New(text, b.Name, w.Filter, b.URL).Of(w.Object(b.Name)).Occurred(1, w.Since))
 	}
-	c := health.BridgeFailing.New("bridge %s to %s %s", b.Name, b.URL, b.Problem)
-	return health.List{c.Of(BridgeObject(b.Name))}
+	if b.Problem != "" {
+		list.Add(health.BridgeFailing.New("bridge %s to %s %s", b.Name, b.URL, b.Problem).Of(BridgeObject(b.Name)))
+	}
+	return list
 }
 
 // BridgeObject returns the object of a bridge's conditions.

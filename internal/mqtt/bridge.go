@@ -19,6 +19,16 @@ func (c *conn) isRemoteFilter(text string) bool {
 	return c.client.Attached() && strings.HasPrefix(text, RemoteFilterPrefix)
 }
 
+// MessageID returns the user property Nats-Msg-Id, or nil if it is missing or empty.
+func MessageID(props packet.Properties) []byte {
+	for p := range props.All() {
+		if p.ID == packet.UserProperty && string(p.Name) == "Nats-Msg-Id" && len(p.Value) > 0 {
+			return p.Value
+		}
+	}
+	return nil
+}
+
 // checkBridgeID keeps other clients from the sessions of the server's own bridges.
 func (c *conn) checkBridgeID() error {
 	if mqttsession.IsBridge(c.id) && !c.client.Attached() {

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"bytes"
+	"fmt"
 	"hash/fnv"
 	"sync"
 	"time"
@@ -108,19 +109,30 @@ func (in *inbound) producerOf(e *openEntry) broker.Producer {
 	return broker.Producer{Name: in.producer, Epoch: e.Epoch, Seq: e.Count, FloorEpoch: floor.Epoch, FloorSeq: floor.Count}
 }
 
-func hashPublish(p *packet.Packet) uint64 {
+// HashPublish returns the hash by which a session knows a message. id is nil, except in the sessions of the server's own bridges.
+func HashPublish(name, payload, id []byte) uint64 {
 	h := fnv.New64a()
-	for _, part := range [][]byte{p.Topic, {0}, p.Payload} {
+	for _, part := range [][]byte{name, {0}, payload} {
 		_, _ = h.Write(part) // never fails
 	}
+	if id != nil {
+		_, _ = fmt.Fprint(h, id)
+	}
 	return h.Sum64()
+}
+
+func (c *conn) hashPublish(p *packet.Packet) uint64 {
+	if c.client.Attached() {
+		return HashPublish(p.Topic, p.Payload, MessageID(p.Properties))
+	}
+	return HashPublish(p.Topic, p.Payload, nil)
 }
 
 // publishQoS2 takes a message, which flush publishes.
 func (s *stored) publishQoS2(p *packet.Packet) error {
 	c := s.c
 	in := s.in
-	hash := hashPublish(p)
+	hash := c.hashPublish(p)
 	_, err := c.compose(p) // a message beyond a limit must open no identifier
 	c.draft.Header, c.draft.Data = nil, nil
 	if err != nil {

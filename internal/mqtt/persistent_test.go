@@ -87,7 +87,7 @@ func exactlyOnce(id uint16, payload string) []byte {
 }
 
 func opened(id uint16, epoch, count uint64, payload string) mqttsession.Inbound {
-	return mqttsession.Inbound{Packet: id, Epoch: epoch, Count: count, Hash: hashPublish(&packet.Packet{Topic: []byte("a"), Payload: []byte(payload)})}
+	return mqttsession.Inbound{Packet: id, Epoch: epoch, Count: count, Hash: HashPublish([]byte("a"), []byte(payload), nil)}
 }
 
 func queued(id uint16, qos byte) mqttsession.Delivery {

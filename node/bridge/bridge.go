@@ -11,6 +11,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/base/health"
@@ -35,6 +36,13 @@ type bridge struct {
 	state  *state
 	settle func() // reports that the session queues messages, or that an attempt has failed
 	logged time.Time
+
+	outlets  []*outlet
+	selected atomic.Bool // `fields` has met a message
+
+	// These fields outlast a reload.
+	audiences map[string]*audience // by broker and filter
+	commands  *recent
 
 	// These fields have what the splices have learnt about the other broker.
 	dialect  dialect
@@ -154,7 +162,7 @@ func (b *bridge) unequalAt(peers map[string][]fleet.Bridge) string {
 		return slices.Equal(slices.Sorted(slices.Values(x)), slices.Sorted(slices.Values(y)))
 	}
 	equal := func(p fleet.Bridge) bool {
-		return p.Name == b.Name && same(p.Out, b.Out) && same(p.In, b.In)
+		return p.Name == b.Name && same(p.Out, b.Out) && same(p.In, b.In) && same(p.Shapes, b.ShapeTerms(false))
 	}
 	for _, node := range slices.Sorted(maps.Keys(peers)) {
 		if !slices.ContainsFunc(peers[node], equal) {
@@ -167,6 +175,7 @@ func (b *bridge) unequalAt(peers map[string][]fleet.Bridge) string {
 func (b *bridge) describe() fleet.Bridge {
 	s := b.session()
 	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.clientID(s), Out: b.Out, In: b.In, Waiting: s.Backlog()}
+	d.Shapes, d.UnseenFields = b.ShapeTerms(false), b.unseenFields()
 	for _, filter := range b.Out {
 		if slices.Contains(s.Filters, filter) {
 			d.Subscribed = append(d.Subscribed, filter)

@@ -19,7 +19,15 @@ const enoughRebuffs = 2
 type dialect struct {
 	proven  bool // MQTT 5 has worked, so a failed login is no reason for the older version
 	rebuffs int
+	// old says that the broker lacks MQTT 5: it has said so, or has hung up on it after it had admitted 3.1.1.
+	// A balancer whose broker is starting hangs up too.
+	old bool
+	// probed says that the latest login was one of 3.1.1, which has served only as that test.
+	probed bool
 }
+
+// doubts reports whether a login that is admitted now must end, so that MQTT 5 gets another try.
+func (d *dialect) doubts() bool { return d.version() == packet.V311 && !d.old }
 
 func (d *dialect) version() packet.Version {
 	if d.rebuffs >= enoughRebuffs {
@@ -30,19 +38,22 @@ func (d *dialect) version() packet.Version {
 
 // note records the result of a login with [dialect.version], and reports whether another one should follow at once.
 func (d *dialect) note(g greeting) (again bool) {
-	older := d.version() == packet.V311
+	older, probed := d.version() == packet.V311, d.probed
+	d.probed = false
 	switch {
 	case older && g == admitted:
-		d.rebuffs = enoughRebuffs - 1 // the broker may be upgraded before the next connection
+		d.rebuffs, d.probed = enoughRebuffs-1, !d.old // the broker may be upgraded before the next connection
+		d.old = false
+		return d.probed
 	case g == admitted:
 		d.proven, d.rebuffs = true, 0
 	case older || d.proven || g == unreached:
-		d.rebuffs = 0
+		d.rebuffs, d.old = 0, false
 	case g == hungUp:
-		d.rebuffs++
+		d.rebuffs, d.old = d.rebuffs+1, probed
 		return true
 	default:
-		d.rebuffs = enoughRebuffs
+		d.rebuffs, d.old = enoughRebuffs, true
 		return true
 	}
 	return false

@@ -26,11 +26,13 @@ type end struct {
 	name    string // the subject of errors
 	version packet.Version
 	heard   atomic.Pointer[time.Time] // when the line has last shown life; nil until it is dialled
+	amid    atomic.Bool               // a part of the next packet has arrived
 
 	conn  net.Conn
 	input chan *packet.FromServer
 	err   error
 
+	messages int                // counts the PUBLISH packets that have come
 	answer   *packet.FromServer // the latest CONNACK, SUBACK or UNSUBACK
 	unsent   []byte             // the packets that wait for [end.flush]
 	writeErr error
@@ -53,6 +55,7 @@ func (e *end) read(ctx context.Context, dial func(context.Context) (net.Conn, er
 		if p, err = packet.ReadFromServer(src, e.version, maxPayload); err != nil {
 			break
 		}
+		e.amid.Store(src.Buffered() > 0)
 		select {
 		case e.input <- p:
 		case <-ctx.Done():
@@ -66,7 +69,13 @@ func (e *end) read(ctx context.Context, dial func(context.Context) (net.Conn, er
 func (e *end) Read(b []byte) (int, error) {
 	n, err := e.conn.Read(b)
 	e.heard.Store(new(time.Now()))
+	e.amid.Store(n > 0)
 	return n, err
+}
+
+// arriving reports whether a packet is on its way in, and has moved within a time. Answers may wait behind it.
+func (e *end) arriving(now time.Time, within time.Duration) bool {
+	return e.amid.Load() && now.Sub(*e.heard.Load()) < within
 }
 
 // slowly returns how long so many bytes take on a line of 8 kbit/s.

@@ -26,7 +26,7 @@ const receiveMaximum = 100
 func (s *splice) openLocal(ctx context.Context) error {
 	props := packet.Properties(nil).
 		AppendInt(packet.SessionExpiry, math.MaxUint32).
-		AppendInt(packet.ReceiveMaximum, uint32(s.Window+maxAside))
+		AppendInt(packet.ReceiveMaximum, uint32(cmp.Or(s.Window, silentWindow)+maxAside))
 	if s.MaxPacketSize > 0 {
 		props = props.AppendInt(packet.MaximumPacketSize, uint32(s.MaxPacketSize))
 	}
@@ -46,9 +46,10 @@ func (s *splice) openLocal(ctx context.Context) error {
 	size, _ := ack.Properties.Int(packet.MaximumPacketSize)
 	s.in.limit(size)
 	session := s.session()
-	for _, id := range session.Unreleased {
-		s.in.open[id], s.in.cutShort = inherited, true
+	for _, e := range session.Unreleased {
+		s.in.open[e.Packet], s.in.cutShort = &opened{remote: e.Packet, hash: e.Hash}, true
 	}
+	s.loadAudiences()
 	if len(session.Filters) > 0 {
 		return nil
 	}
@@ -124,6 +125,10 @@ func (s *splice) openRemote(ctx context.Context, clientID string, clean bool) (r
 		return false, fmt.Errorf("the broker refuses the login: %s", cmp.Or(loginRefusals[ack.Reason], "code "+ack.Reason.String()))
 	}
 	s.greeting = admitted
+	if s.dialect.doubts() {
+		s.remote.send(packet.AppendEmpty(nil, packet.Disconnect))
+		return false, errors.New("the broker may only have been starting when it refused MQTT 5")
+	}
 	s.out.obey(ack.Properties)
 	if seconds, ok := ack.Properties.Int(packet.ServerKeepAlive); ok && seconds > 0 {
 		s.pingEvery = min(s.pingEvery, time.Duration(seconds)*time.Second/2)

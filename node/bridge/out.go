@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
@@ -20,6 +21,8 @@ import (
 // message only when that broker has it.
 
 const (
+	// silentWindow is the window for a broker that announces none. mosquitto has that many in flight by default.
+	silentWindow = 20
 	// maxHeld limits the bytes of QoS 0 messages that wait for the other broker. The window limits the others.
 	maxHeld = 4 << 20
 	// maxAside is how many refused messages may stay unacknowledged in the session while later ones pass them.
@@ -38,8 +41,15 @@ type flight struct {
 	number int // its place in the session's order
 	came   time.Time
 
+	outlet  *outlet // nil if its filter has left `out`
+	data    []byte  // the payload with which it leaves
+	emptied bool    // `fields` has found no JSON
+	unheard bool    // it has had no subscriber, and no later message has had one
+	misses  int     // see maxMisses
+
 	// These fields describe its latest sending.
 	sent      time.Time
+	retained  bool
 	isolated  bool
 	pinged    bool      // a PINGREQ has followed it
 	read      time.Time // when the answer to that has proved that the broker has read it
@@ -57,13 +67,14 @@ func (f *flight) String() string {
 
 func (f *flight) memory() int {
 	const overhead = 256
-	return overhead + len(f.Topic) + len(f.Properties) + f.size
+	return overhead + len(f.Topic) + len(f.Properties) + len(f.Payload)
 }
+
+func bySessionOrder(a, b *flight) int { return cmp.Compare(a.number, b.number) }
 
 // outbound carries messages to the other broker.
 type outbound struct {
 	s       *splice
-	filters filters
 	started bool
 
 	// The limits of both the file and the other broker.
@@ -86,8 +97,7 @@ type outbound struct {
 func newOutbound(s *splice) outbound {
 	return outbound{
 		s:       s,
-		filters: parseFilters(s.Out...),
-		window:  s.Window,
+		window:  cmp.Or(s.Window, silentWindow),
 		maxSize: mqttspec.MaxSize,
 		retain:  s.Retain,
 		due:     time.NewTimer(0),
@@ -97,7 +107,7 @@ func newOutbound(s *splice) outbound {
 // obey takes in the limits that a CONNACK announces.
 func (o *outbound) obey(announced packet.Properties) {
 	if n, ok := announced.Int(packet.ReceiveMaximum); ok && n > 0 {
-		o.window = min(o.window, int(n))
+		o.window = min(cmp.Or(o.s.Window, int(n)), int(n))
 	}
 	if n, ok := announced.Int(packet.MaximumPacketSize); ok && n < mqttspec.MaxSize {
 		o.maxSize = int(n)
@@ -120,14 +130,18 @@ func (o *outbound) onPublish(p *packet.FromServer) {
 		o.s.refusals.forget(p.ID)
 	}
 	o.count++
-	o.hold(&flight{FromServer: p, message: message{p.ID, string(p.Topic), len(p.Payload)}, number: o.count, came: time.Now()})
+	f := &flight{FromServer: p, id: p.ID, number: o.count, came: time.Now()}
+	o.s.shape(f)
+	o.hold(f)
 	o.launch()
 }
 
-func (o *outbound) hold(f *flight) {
-	i, _ := slices.BinarySearchFunc(o.held, f, func(a, b *flight) int { return cmp.Compare(a.number, b.number) })
-	o.held = slices.Insert(o.held, i, f)
-	o.heldBytes += f.memory()
+func (o *outbound) hold(flights ...*flight) {
+	for _, f := range flights {
+		i, _ := slices.BinarySearchFunc(o.held, f, bySessionOrder)
+		o.held = slices.Insert(o.held, i, f)
+		o.heldBytes += f.memory()
+	}
 }
 
 // launch sends the held messages, as far as the window and the pace allow.
@@ -158,7 +172,7 @@ func (o *outbound) send(f *flight, now time.Time) {
 	}
 	o.furthest = max(o.furthest, f.number)
 	props, expired := o.properties(f, now)
-	head := packet.PublishHead{QoS: f.QoS, Dup: f.Dup, Retain: retain, ID: f.ID, Topic: f.Topic, Properties: props}
+	head := packet.PublishHead{QoS: f.QoS, Dup: f.Dup, Retain: retain, ID: f.ID, Topic: []byte(f.topic), Properties: props}
 	switch why := o.unwanted(f); {
 	case expired:
 		o.s.local.acknowledge(f.FromServer)
@@ -167,15 +181,18 @@ func (o *outbound) send(f *flight, now time.Time) {
 		o.s.local.acknowledge(f.FromServer)
 	case o.s.refusals.has(f.message), head.Size(o.s.remote.version, f.size) > o.maxSize:
 		o.setAside(f)
+	case f.QoS > 0 && !retain && o.s.audienceOf(f.outlet).holdsBack(f):
+		o.s.audienceOf(f.outlet).park(now, f)
 	default:
 		if f.QoS == 0 {
-			o.s.state.sent.Add(1)
+			o.countSent(f)
 		} else {
 			f.sent, f.isolated, f.pinged, f.read = now, o.s.refusals.isolates(f.message), false, time.Time{}
+			f.retained = retain
 			o.flights = append(o.flights, f)
 		}
 		o.s.pace.send(now, f.size)
-		o.s.remote.publish(head, f.Payload)
+		o.s.remote.publish(head, f.data)
 	}
 }
 
@@ -215,13 +232,14 @@ func (o *outbound) properties(f *flight, now time.Time) (props packet.Properties
 // unwanted returns why a message must not leave, or "". Only its turn decides that, so an edit of `out` that is undone
 // before then loses nothing.
 func (o *outbound) unwanted(f *flight) string {
-	subj := topic.AppendSubject(nil, f.Topic)
 	switch {
-	case !o.filters.match(subj):
+	case f.outlet == nil:
 		return "its filter has left `out`"
+	case f.topic == "" || len(f.topic) > mqttspec.MaxString:
+		return "`to` gives it no valid topic"
 	case o.returns(f):
 		return "it has come from that broker, and would circle: give each direction its own topics"
-	case o.s.in.filters.match(subj):
+	case len(o.s.In) > 0 && o.s.in.filters.match(topic.AppendSubject(nil, f.topic)):
 		return "`in` would bring it back: give each direction its own topics"
 	}
 	return ""
@@ -245,7 +263,7 @@ func (o *outbound) setAside(f *flight) {
 		o.s.drop(f.topic, "the broker refuses it, and it has QoS 0")
 		return
 	}
-	f.Payload = nil
+	f.Payload, f.data = nil, nil
 	o.aside = append(o.aside, f)
 	o.reportAside()
 }
@@ -280,10 +298,23 @@ func (o *outbound) onAck(ack *packet.FromServer) {
 	case ack.Reason.Failed():
 		o.s.refusals.refuse(f.message)
 		o.setAside(f)
+	case f.retained || o.s.remote.version != packet.V5: // the answer says nothing about subscribers
+		o.complete(f)
+	case ack.Reason == packet.NoMatchingSubscribers:
+		o.onUnheard(f)
 	default:
+		o.hold(o.s.audienceOf(f.outlet).hear(f.topic)...)
 		o.complete(f)
 	}
 	o.launch()
+}
+
+func (o *outbound) countSent(f *flight) {
+	o.s.state.sent.Add(1)
+	if f.emptied {
+		const text = "bridge %s has sent null to %s in place of a payload on %.200q, because `fields` needs a JSON object or list: correct the sender"
+		o.s.report(health.BridgeDropped.New(text, o.s.Name, o.s.URL, f.Topic), 1)
+	}
 }
 
 // complete records that the broker has taken a message.
@@ -291,7 +322,7 @@ func (o *outbound) complete(f *flight) {
 	o.s.local.acknowledge(f.FromServer)
 	o.s.pace.acknowledge(time.Now(), f.size)
 	o.s.refusals.accept(f.message)
-	o.s.state.sent.Add(1)
+	o.countSent(f)
 	o.balks = 0
 	o.noteProgress(time.Now())
 	for _, list := range [][]*flight{o.flights, o.held} {

@@ -35,7 +35,9 @@ type Host struct {
 	// ReadRetained returns one page of an account's retained messages.
 	ReadRetained func(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
 	// Record counts an event. It must not block.
-	Record  func(health.Condition)
+	Record func(health.Condition)
+	// Acks returns the operator's acknowledgements. It must not block.
+	Acks    func() health.Acks
 	Cluster Cluster // nil for a single server
 	Log     *slog.Logger
 }
@@ -44,6 +46,8 @@ type Host struct {
 type Cluster interface {
 	// LeadsSessions reports whether this node leads the account's sessions. It waits for a leader.
 	LeadsSessions(ctx context.Context, account string) (bool, error)
+	// Nodes counts the nodes with JetStream, also those that are down.
+	Nodes() int
 	// PeerBridges has the bridges of each other node with JetStream that is up. complete is false if one has not answered.
 	PeerBridges(ctx context.Context) (byNode map[string][]fleet.Bridge, complete bool)
 }
@@ -107,12 +111,12 @@ func (s *Set) compare(ctx context.Context, bridges []*bridge) {
 }
 
 func (s *Set) newBridge(c config.Bridge) *bridge {
-	b := &bridge{Bridge: c, host: &s.host, refusals: newRefusals()}
+	b := &bridge{Bridge: c, host: &s.host, refusals: newRefusals(), outlets: outletsOf(&c)}
 	b.log = s.host.Log.With("bridge", c.Name, "url", c.URL.String())
 	if former := s.known[c.Name]; former != nil && slices.Contains(*s.current.Load(), former) {
-		b.state = former.state
+		b.state, b.audiences, b.commands = former.state, former.audiences, former.commands
 	} else {
-		b.state = newState(time.Now(), s.host.Cluster != nil)
+		b.state, b.audiences, b.commands = newState(time.Now(), s.host.Cluster != nil), map[string]*audience{}, &recent{}
 	}
 	return b
 }

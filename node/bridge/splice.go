@@ -48,7 +48,10 @@ type splice struct {
 
 	pingEvery time.Duration
 	pinged    time.Time // when the latest PINGREQ has left
-	pinging   bool      // its answer is due
+	pinging   bool      // the next PINGRESP proves that the broker has read all that preceded [splice.ping]
+	unponged  int       // the PINGREQs without an answer
+
+	savedFacts []string // the session's records of the audiences
 }
 
 // connect runs one splice until it fails or ctx ends.
@@ -109,6 +112,9 @@ func (s *splice) run(ctx context.Context) error {
 		return err
 	}
 	s.settle()
+	if err := s.settleFields(ctx); err != nil {
+		return err
+	}
 	clientID := s.clientID(s.session())
 	resumed, err := s.openRemote(ctx, clientID, false)
 	if err != nil {
@@ -140,6 +146,9 @@ func (s *splice) carry(ctx context.Context) error {
 		if err := s.watch(now); err != nil {
 			return err
 		}
+		if err := s.watchAudiences(ctx); err != nil {
+			return err
+		}
 		if now.Sub(reviewed) < reviewEvery {
 			continue
 		}
@@ -168,6 +177,9 @@ func (s *splice) watch(now time.Time) error {
 	patience, doubts := keepAlive, s.in.needsPing()
 	if len(s.out.flights) > 0 {
 		oldest := s.out.flights[0]
+		if !oldest.read.IsZero() && s.remote.arriving(now, ackTimeout) {
+			oldest.read = now
+		}
 		if !oldest.read.IsZero() && now.Sub(oldest.read) >= ackTimeout {
 			return errDiscarded
 		}
@@ -177,23 +189,41 @@ func (s *splice) watch(now time.Time) error {
 	if now.Sub(*s.remote.heard.Load()) >= patience {
 		return fmt.Errorf("the broker has been silent for %v", patience.Round(time.Second))
 	}
-	if !s.pinging && (doubts || now.Sub(s.pinged) >= s.pingEvery) {
+	if s.unponged == 0 && doubts {
 		s.ping()
 	}
+	s.keepAlive(now)
 	return nil
 }
 
+// ping asks for a proof of what the broker has read. No other PINGREQ may be unanswered.
 func (s *splice) ping() {
-	s.pinged, s.pinging = time.Now(), true
+	s.pinging = true
 	s.out.onPing()
 	s.in.advance(acknowledged)
+	s.sendPing()
+}
+
+// keepAlive pings in time, even if the answers wait behind a long message. The broker would close otherwise.
+func (s *splice) keepAlive(now time.Time) {
+	if now.Sub(s.pinged) >= s.pingEvery {
+		s.sendPing()
+	}
+}
+
+func (s *splice) sendPing() {
+	s.pinged = time.Now()
+	s.unponged++
 	s.remote.send(packet.AppendEmpty(nil, packet.Pingreq))
 }
 
 func (s *splice) onPong() {
-	s.pinging = false
-	s.out.onPong(time.Now())
-	s.in.advance(pinged)
+	s.unponged = max(s.unponged-1, 0)
+	if s.pinging {
+		s.pinging = false
+		s.out.onPong(time.Now())
+		s.in.advance(pinged)
+	}
 }
 
 // renews reports whether it is time to try again what was refused. That takes a new connection, because some brokers
@@ -271,6 +301,7 @@ func (s *splice) handle(e *end, p *packet.FromServer, onPublish, onAck func(*pac
 	}
 	switch p.Type {
 	case packet.Publish:
+		e.messages++
 		onPublish(p)
 	case packet.Puback, packet.Pubrec:
 		onAck(p)
@@ -287,10 +318,28 @@ func (s *splice) handle(e *end, p *packet.FromServer, onPublish, onAck func(*pac
 	return nil
 }
 
+// awaitBehind handles packets until done reports true. An answer may wait behind messages, so the timeout counts from the
+// last of their bytes.
+func (s *splice) awaitBehind(ctx context.Context, e *end, done func() bool) error {
+	for moved, messages := time.Now(), e.messages; ; {
+		err := s.pump(ctx, watchEvery, done)
+		now := time.Now()
+		if e.messages > messages || e.arriving(now, watchEvery) {
+			moved, messages = now, e.messages
+		}
+		if !errors.Is(err, errTimeout) || now.Sub(moved) >= answerTimeout {
+			return err
+		}
+		if s.greeting == admitted {
+			s.keepAlive(now)
+		}
+	}
+}
+
 // await returns the next answer of e, which must have the type t.
 func (s *splice) await(ctx context.Context, e *end, t packet.Type) (*packet.FromServer, error) {
 	e.answer = nil
-	err := s.pump(ctx, answerTimeout, func() bool { return e.answer != nil })
+	err := s.awaitBehind(ctx, e, func() bool { return e.answer != nil })
 	switch {
 	case errors.Is(err, errTimeout):
 		return nil, fmt.Errorf("%s has sent no %v within %v", e.name, t, answerTimeout)

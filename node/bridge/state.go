@@ -36,6 +36,7 @@ type state struct {
 	aside      string         // describes the messages that the other broker refuses
 	unequal    string         // a node that lacks the bridge, or has other filters
 	unreadable []string       // see [fleet.Bridge]
+	waits      []fleet.BridgeWait
 	standby    bool
 	peer       *fleet.Bridge // the view of the node that dials in place of this one, or nil
 }
@@ -71,6 +72,13 @@ func (s *state) setAside(n int, example string) {
 	if n > 0 {
 		s.aside = fmt.Sprintf("keeps %s that the broker refuses, such as %s", fleet.Plural(uint64(n), "message", "messages"), example)
 	}
+}
+
+// await records the filters whose messages wait for a subscriber.
+func (s *state) await(waits []fleet.BridgeWait) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.waits = waits
 }
 
 // compare records a node that would not carry the bridge's messages, or "".
@@ -137,17 +145,18 @@ func (s *state) describe(now time.Time, b *fleet.Bridge) {
 	if p := s.peer; p != nil {
 		b.Node, b.Connected, b.Waiting, b.Error, b.Problem = p.Node, p.Connected, p.Waiting, p.Error, p.Problem
 		b.ClientID, b.Version, b.Unreadable, b.Subscribed = p.ClientID, p.Version, p.Unreadable, p.Subscribed
+		b.Waits, b.UnseenFields = p.Waits, p.UnseenFields
 	} else {
 		b.Unreadable, b.Connected = s.unreadable, !s.connected.IsZero()
 		if b.Connected {
-			b.Version = s.version.String()
+			b.Version, b.Waits = s.version.String(), s.waits
 		} else {
 			b.Error = s.err
 		}
 		b.Problem = s.problem(now, b.Waiting)
 	}
 	if b.Problem == "" && s.unequal != "" {
-		b.Problem = "is missing or has other filters at node " + s.unequal + ", which may have to run it: give all nodes the same `mqtt` and `deliver`"
+		b.Problem = "is missing or has other filters or `fields` at node " + s.unequal + ", which may have to run it: give all nodes the same `mqtt` and `deliver`"
 	}
 }
 
@@ -157,7 +166,7 @@ func (s *state) problem(now time.Time, waiting int) string {
 	sound := connected && now.Sub(s.connected) >= soundAfter
 	trusted := sound || connected && s.brief < flapping
 	down := !trusted && now.Sub(s.outage) >= alarmAfter
-	stuck := waiting > 0 && !s.stuck.IsZero() && now.Sub(s.stuck) >= alarmAfter
+	stuck := waiting > 0 && (!connected || s.waits == nil) && !s.stuck.IsZero() && now.Sub(s.stuck) >= alarmAfter
 	switch {
 	case down && s.brief < flapping:
 		return "has had no connection for five minutes or more: " + cmp.Or(s.err, "the broker does not answer") + "; check that the broker runs, and the bridge's `url` and login"

@@ -74,7 +74,8 @@ func TestDialect(t *testing.T) {
 	}{
 		"a new broker":      {[]greeting{admitted, hungUp, hungUp, unsupported}, "5 5 5 5 5"},
 		"a polite old one":  {[]greeting{unsupported, admitted, unsupported, admitted}, "5+ 3.1.1 5+ 3.1.1 5"},
-		"a rude old one":    {[]greeting{hungUp, hungUp, admitted, hungUp}, "5+ 5+ 3.1.1 5+ 3.1.1"},
+		"a rude old one":    {[]greeting{hungUp, hungUp, admitted, hungUp, admitted}, "5+ 5+ 3.1.1+ 5+ 3.1.1 5"},
+		"behind a balancer": {[]greeting{hungUp, hungUp, admitted, admitted}, "5+ 5+ 3.1.1+ 5 5"},
 		"one that restarts": {[]greeting{hungUp, admitted}, "5+ 5 5"},
 		"one that is away":  {[]greeting{hungUp, unreached, hungUp}, "5+ 5 5+ 5"},
 		"no broker at all":  {[]greeting{hungUp, hungUp, hungUp, hungUp}, "5+ 5+ 3.1.1 5+ 5"},

@@ -2,6 +2,7 @@ package bridge
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -116,7 +117,7 @@ func (s *splice) subscribeIn(ctx context.Context, resumed bool) error {
 		filter, ok := strings.CutPrefix(record, mqtt.RemoteFilterPrefix)
 		if ok && slices.Contains(s.In, filter) {
 			had = append(had, filter)
-		} else if ok && !strings.HasPrefix(record, endingRecord) {
+		} else if ok && !strings.HasPrefix(record, endingRecord) && !strings.HasPrefix(record, ownRecord) {
 			stale = append(stale, filter)
 		}
 	}
@@ -128,9 +129,9 @@ func (s *splice) subscribeIn(ctx context.Context, resumed bool) error {
 	if err := s.changeAll(ctx, &s.local, packet.Subscribe, records(s.In), noRetained); err != nil {
 		return err
 	}
-	if len(had) > 0 { // what comes before the answer is the session's queue, whatever its flags
-		s.ping()
-		if err := s.pump(ctx, answerTimeout, func() bool { return !s.pinging }); err != nil {
+	s.in.drained = true
+	if len(had) > 0 {
+		if err := s.drainQueue(ctx); err != nil {
 			return fmt.Errorf("the broker does not answer a ping: %w", err)
 		}
 	}
@@ -147,6 +148,32 @@ func (s *splice) subscribeIn(ctx context.Context, resumed bool) error {
 		return err
 	}
 	return s.changeAll(ctx, &s.local, packet.Unsubscribe, records(stale), 0)
+}
+
+// drainWithin limits how long the other broker's queue delays the subscriptions, and with them `out`.
+const drainWithin = 10 * time.Second
+
+// drainQueue takes the messages that the other broker has queued, whatever their flags. It sends only a window of them at
+// a time, so the queue is empty once it has read all acknowledgements, and sends nothing before the answer to a ping.
+func (s *splice) drainQueue(ctx context.Context) error {
+	for began := time.Now(); time.Since(began) < drainWithin; {
+		before := s.remote.messages
+		if err := s.awaitBehind(ctx, &s.remote, func() bool { return s.unponged == 0 }); err != nil {
+			return err
+		}
+		s.ping()
+		if err := s.awaitBehind(ctx, &s.remote, func() bool { return !s.pinging }); err != nil {
+			return err
+		}
+		if s.remote.messages == before && len(s.in.owed) == 0 && !s.in.needsPing() {
+			return nil
+		}
+		if err := s.pump(ctx, watchEvery, func() bool { return len(s.in.owed) == 0 }); err != nil && !errors.Is(err, errTimeout) {
+			return err
+		}
+	}
+	s.in.drained = false
+	return nil
 }
 
 func records(filters []string) (list []string) {

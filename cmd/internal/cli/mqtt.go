@@ -110,6 +110,9 @@ func bridgeState(b *fleet.Bridge) string {
 	} else if b.Node != "" {
 		text += ", on node " + b.Node
 	}
+	if len(b.UnseenFields) > 0 {
+		text += "; no message has had " + strings.Join(b.UnseenFields, ", ") + " of `fields`"
+	}
 	if b.Error != "" {
 		text += ": " + b.Error
 	}

@@ -31,6 +31,9 @@ func (r *Relay) serveBridges(context.Context, string, []byte) ([]byte, error) {
 	return json.Marshal((*describe)())
 }
 
+// Nodes counts the nodes with JetStream, also those that are down.
+func (r *Relay) Nodes() int { return len(r.o.Cluster.State().Nodes) }
+
 // PeerBridges has the bridges of each other node with JetStream that is up. complete is false if one has not answered.
 func (r *Relay) PeerBridges(ctx context.Context) (byNode map[string][]fleet.Bridge, complete bool) {
 	byNode, complete = map[string][]fleet.Bridge{}, true

@@ -179,7 +179,7 @@ var (
 	})
 	BridgeFailing = define(Kind{
 		Code: "bridge_failing", Severity: Warning,
-		Title: "A bridge to another MQTT broker has no connection, does not catch up, or is refused a message or a subscription", Remedy: "Fix the cause that `{status}` names.",
+		Title: "A bridge to another MQTT broker has no connection, does not catch up, finds no subscriber, or is refused a message or a subscription", Remedy: "Fix the cause that `{status}` names.",
 	})
 	BridgeDropped = define(Kind{
 		Code: "bridge_dropped", Severity: Warning, Lasts: Day,

@@ -13,8 +13,8 @@ type Bridge struct {
 	Info
 	Account string // the caller of [Machine.Bridges] fills it in
 	Filters []string
-	// Unreleased has the packet identifiers under which the session knows a message of the bridge.
-	Unreleased []uint16
+	// Unreleased has the messages of the bridge whose repeats the session knows.
+	Unreleased []Inbound
 }
 
 // Backlog counts the messages that the other broker has not acknowledged.
@@ -30,9 +30,7 @@ func (m *Machine) Bridges() (list []Bridge) {
 		for _, sub := range s.Subscriptions() {
 			b.Filters = append(b.Filters, sub.Filter)
 		}
-		for _, in := range s.open {
-			b.Unreleased = append(b.Unreleased, in.Packet)
-		}
+		b.Unreleased = s.Open()
 		list = append(list, b)
 	}
 	return list

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -335,4 +336,55 @@ func TestLargeMessageCrossesASlowLine(t *testing.T) {
 			t.Errorf("the bridge has logged in %d times", c.logins)
 		}
 	})
+}
+
+func TestBalancerForcesNoOlderVersion(t *testing.T) {
+	run(t, 1, ours(), func(w *world) {
+		ln, err := w.Net.Host("fake").Listen("0.0.0.0:1883")
+		w.Must("listen", err)
+		defer ln.Close()
+		go func() {
+			for n, version := 1, packet.V311; ; n++ { // the third login is of that version
+				conn, err := ln.Accept()
+				switch {
+				case err != nil:
+					return
+				case n <= 2: // its broker is starting
+					conn.Close()
+				default:
+					go serveFake(conn, version, func(*packet.Packet) []byte { return nil })
+					version = packet.V5
+				}
+			}
+		}()
+		w.reload(ours(toFake), w.hub)
+		w.drained(w.hub)
+		if got := w.bridge(w.hub).Version; got != "5" {
+			t.Errorf("the bridge speaks MQTT %s", got)
+		}
+	})
+}
+
+func TestWindowFollowsTheBroker(t *testing.T) {
+	for announced, want := range map[uint32]int32{0: 20, 5: 5, 100: 100} {
+		run(t, 1, ours(toFake), func(w *world) {
+			w.publish(w.hub, "york/data/sale", 1, 200)
+			var unacknowledged atomic.Int32
+			w.fakeOf(packet.V5, func(p *packet.Packet) []byte {
+				switch {
+				case p.Type == packet.Connect && announced > 0:
+					return packet.AppendConnack(nil, packet.V5, true, packet.Success, mqtttest.Int(packet.ReceiveMaximum, announced))
+				case p.Type == packet.Publish:
+					unacknowledged.Add(1)
+					return []byte{}
+				}
+				return nil
+			})
+			w.Must("reload", w.hub.Reload())
+			time.Sleep(5 * time.Second)
+			if got := unacknowledged.Load(); got != want {
+				t.Errorf("a broker that announces %d has %d messages, want %d", announced, got, want)
+			}
+		})
+	}
 }

@@ -198,7 +198,8 @@ func TestMessageExceedsTheAnnouncedSize(t *testing.T) {
 				if list.Has(health.BridgeFailing) || list.Has(health.MQTTLost) == (name == "filter") || list.Has(health.BridgeDropped) != (name == "filter") {
 					w.T.Fatalf("the alarms are %+v", list)
 				}
-				if s := w.session(w.hub, "$bridge/main"); s.Subscriptions != 3 { // `out`, and the records of `in` and the client ID
+				want := map[bool]int{true: 3, false: 4}[name == "filter"] // `out`, and the records of `in`, the client ID and an old filter's audience
+				if s := w.session(w.hub, "$bridge/main"); s.Subscriptions != want {
 					w.T.Fatalf("the session is %+v", s)
 				}
 			})

@@ -146,7 +146,7 @@ func TestReloadRemovesFilters(t *testing.T) {
 		w.expect(w.hub, "1", "2")
 		time.Sleep(time.Minute)
 		here, there := w.session(w.hub, "$bridge/main"), w.session(w.cloud, w.bridge(w.hub).ClientID)
-		if here.Subscriptions != 3 || there.Subscriptions != 1 {
+		if here.Subscriptions != 4 || there.Subscriptions != 1 {
 			w.T.Fatalf("the sessions are %+v and %+v", here, there)
 		}
 		if c := w.shows(w.hub, health.BridgeDropped, "has dropped a message"); c.Count != 12 {

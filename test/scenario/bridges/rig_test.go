@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 const (
 	password = "s3cret-of-the-bridge"
-	login    = `url: "mqtt://cloud", user: petiole, password: "` + password + `", `
+	login    = `url: "mqtt://cloud", window: 20, user: petiole, password: "` + password + `", `
 	bothWays = login + `as: onward, out: "+/data/#", in: "+/cmd/#"`
 	// afterAlarm exceeds the five minutes of an alarm by the longest pause of a bridge.
 	afterAlarm = 6 * time.Minute
